@@ -165,7 +165,7 @@ async def open_peers(*arguments: Any, **options: Any) -> AsyncIterator[list[Peer
 
 
 async def wait_until_equal(peers: Iterable[Peer]) -> None:
-    """Wait until all these asyncio peers have the same entries and the same books.
+    """Wait until all these asyncio peers have the same entries and the same book root.
 
     The call waits forever if a peer is partitioned, so use a timeout such as ``async with
     asyncio.timeout(10)``. Raises PeerClosed if a closed peer would have to change, the failure of

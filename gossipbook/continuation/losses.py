@@ -61,7 +61,7 @@ class Losses:
 
     def _lack(self, state: Checkpoint | None) -> str | None:
         if state is None:
-            return "has not been fetched yet, and may lack entries" if self.heads else None
+            return "has not been checked yet, and may lack entries" if self.heads else None
         begins, count, is_uncertain = state.begins, 0, False
         for author, head in self.heads.items():
             begin = begins.get(author)

@@ -9,7 +9,6 @@ continuation (``ListMarket``).
 import logging
 import os
 import sqlite3
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -24,7 +23,6 @@ from gossipbook.continuation.names import with_names
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.log.clock import hlc_at
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
@@ -102,8 +100,6 @@ def continue_network(
             next_genesis = genesis if terms is None else genesis.named_like(terms)
             roster = replica_of(genesis, stored, file.peer_id).roster
         else:
-            if not genesis.witnesses:
-                stored.clock_high_water = _clock_with_due_entries(stored)
             following = continue_store(
                 genesis, stored, file.peer_id, terms, last_words, accept_loss=accept_loss
             )
@@ -112,8 +108,7 @@ def continue_network(
         next_genesis = with_names(next_genesis, roster, load_member_names(file.path))
         temporary = _write_temporary(next_genesis, Path(network_file))
         if following is not None:
-            votes_from = _after_last_word(genesis, stored, file.peer_id)
-            file.append(Write(votes_from=votes_from, clock_high_water=stored.clock_high_water))
+            file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
             file.go_on(following.genesis, following.write, is_founder=True)
@@ -124,15 +119,6 @@ def continue_network(
         os.replace(temporary, network_file)
         sync_folder(temporary.parent)
     return next_genesis
-
-
-def _clock_with_due_entries(stored: StoredState) -> int:
-    """Return the store's clock, advanced to the latest entry that is due by now. An entry from a
-    fast clock is stored while it is held back, and may have traded after the last write.
-    """
-    now_hlc = hlc_at(time.time_ns() // 1_000_000)
-    due_hlc = max((entry.hlc for entry in stored.entries if entry.hlc <= now_hlc), default=0)
-    return max(stored.clock_high_water, due_hlc)
 
 
 def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:

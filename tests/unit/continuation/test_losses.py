@@ -80,7 +80,7 @@ async def test_follower_that_stops_before_it_can_compare_says_so(tmp_path, caplo
     shop = Shop(tmp_path)
     async with shop.open(await shop.continued(ahead=BOB), BOB):
         await trio.sleep(1)
-    assert losses_in(caplog) == ["the new network has not been fetched yet"]
+    assert losses_in(caplog) == ["the new network has not been checked yet"]
 
 
 @virtual_time
@@ -124,7 +124,7 @@ async def test_follower_whose_start_fails_after_the_migration_still_warns(tmp_pa
         with pytest.raises(gb.GossipbookError, match="another peer is open"):
             async with shop.open(following, BOB):
                 pass
-    assert losses_in(caplog) == ["the new network has not been fetched yet"]
+    assert losses_in(caplog) == ["the new network has not been checked yet"]
 
 
 @virtual_time
@@ -145,5 +145,8 @@ async def test_entry_that_became_due_after_the_last_write_keeps_its_trade(tmp_pa
     entries = [ann.write(sell(5), hlc=at(0)), bob.write(buy(5), hlc=at(30_000))]
     async with gb.SqliteStore(shop.stores[ANN]).open(GENESIS, ann.author) as store:
         await store.write(Write(entries, clock_high_water=at(0)))
+    async with shop.open(GENESIS, ANN) as peer:
+        assert peer.position("TEA").quantity == 0
+        await trio.sleep(40)
     async with shop.open(gb.continue_network(shop.stores[ANN], shop.file, TERMS), ANN) as peer:
         assert peer.position("TEA").quantity == -1
