@@ -24,6 +24,7 @@ LATER_FAULTS = {
     168680638043: "a laptop never hears of a peer that joined just after it",
     1065: "an address stays dormant although its peer has dialled in again",
     1200: "two peers lose their stores in turn, and the first has seen the other only briefly",
+    1295: "repeated requests for the many logs of one seal fill a narrow line",
 }
 
 
