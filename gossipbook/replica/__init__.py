@@ -17,6 +17,7 @@ Modules, in reading order::
 
     merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py
     order expiry          expiries.py
+    memory of the tail    footprint.py
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
     reading               queries.py, retained.py, own_orders.py, final_position.py, closes.py
     seals                 sealed.py, seal_builder.py, levels.py
