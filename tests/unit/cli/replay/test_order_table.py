@@ -560,3 +560,35 @@ def test_status_of_a_traded_order_is_named_in_its_first_row(replay: Replay) -> N
 def test_lobster_cell_without_effect_is_named(replay: Replay, last: str, named: list[str]) -> None:
     messages = f"1.1,1,9,30,500,1\n1.2,2,9,6,500,1\n1.3,4,9,4,500,1\n1.4,{last}\n"
     assert ignored_cells(replay(messages)) == named
+
+
+@pytest.mark.parametrize("head", ["ordStatus", "ord_status", "OrdStatus (39)"])
+def test_fix_status_is_read_as_the_status(replay: Replay, head: str) -> None:
+    rows = "1,a,buy,10,2,NEW\n2,a,buy,10,2,CANCELED\n3,b,buy,10,2,REJECTED\n4,c,sell,10,2,NEW\n"
+    outcome = replay(f"id,orderID,side,price,orderQty,{head}\n{rows}")
+    assert (outcome.rows("trades"), outcome.rows("asks")) == ([], ["c 10 2"])
+    assert outcome == replay(f"id,orderID,side,price,orderQty,status\n{rows}")
+
+
+@pytest.mark.parametrize(
+    ("heads", "first", "second"),
+    [
+        ("ordStatus", "CANCELED", "SUSPENDED"),
+        ("ordStatus", "4", "0"),
+        ("ordStatus,status", "CANCELED,new", "NEW,new"),
+        ("ordStatus,action", "CANCELED,new", "NEW,new"),
+        ("ordStatus,event", "CANCELED,EVENT_NEW", "NEW,EVENT_NEW"),
+    ],
+)
+def test_fix_status_is_ignored_with_unknown_values_or_beside_a_status_or_action(
+    replay: Replay, heads: str, first: str, second: str
+) -> None:
+    outcome = replay(f"id,side,price,qty,{heads}\n1,buy,10,2,{first}\n2,sell,10,2,{second}\n")
+    assert outcome.rows("trades") == ["2 1 10 2"]
+    assert "ignored columns: 'ordStatus'" in outcome.stderr
+
+
+def test_fix_status_is_ignored_if_it_would_make_a_row_invalid(replay: Replay) -> None:
+    rows = "1,buy,limit,10,2,NEW\n1,buy,market,MKT,2,REPLACED\n"
+    assert replay(f"id,side,type,price,qty,status\n{rows}").status == 2
+    assert replay(f"id,side,type,price,qty,ordStatus\n{rows}").rows("bids") == ["1 10 2"]
