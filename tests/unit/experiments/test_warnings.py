@@ -64,6 +64,10 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"watch": ["finality"]}, "set witnesses"),
         ({"at": [{"s": 0, "do": "heal"}]}, "heal has no effect"),
         ({"at": [{"s": 0, "do": "restart"}]}, "restart has no effect"),
+        ({"at": [{"s": 0, "do": "slow", "ms": ms} for ms in (20, 0)]}, "slowdowns add up"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 0, "every_s": 0.1}]}, "slowdowns add up"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 20, "count": 0}]}, "selects no peer"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 20, "share": 0}]}, "selects no peer"),
         ({"at": [{"s": 0, "do": do} for do in ("split", "split", "heal")]}, "replaces an earlier"),
         ({"at": [{"s": 0, "do": "split"}]}, "the run itself healed a partition"),
         ({"repair": False, "link.loss": 1.0}, "the limit of 10 s cut short settled_s"),
@@ -75,6 +79,13 @@ def test_run_warns_once(changes, text):
     simulated.run(settings, 1)
     (warning,) = settings.warnings
     assert text in warning
+
+
+@pytest.mark.long
+def test_slowdown_that_is_ended_as_advised_gets_no_warning():
+    settings = settings_of(at=[{"s": 0, "do": "slow", "ms": ms, "share": 1} for ms in (20, -20)])
+    simulated.run(settings, 1)
+    assert not settings.warnings
 
 
 @pytest.mark.parametrize("link", [{"tcp": True, "loss": 0.1}, {"loss": 0.3}])
