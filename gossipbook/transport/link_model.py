@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from math import isfinite
 from numbers import Integral, Real
 from reprlib import repr as shortened
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from gossipbook.errors import UsageError
 from gossipbook.randomness import SeededRandom
@@ -40,6 +40,7 @@ class Link:
 
     - `latency`: the one-way delay in seconds. Two values are the bounds of a uniform distribution.
       Three or more values are measured delays, and each message takes one of them at random.
+      A plain number is a constant delay, which the attribute holds as two equal bounds.
     - `loss`, `duplication`, `reordering`: probabilities per message, from 0 to 1.
     - `bandwidth`: bytes per second; None for no limit.
     - `tcp`: whether the link behaves as a real peer's TCP connection does. A lost message is then
@@ -55,6 +56,19 @@ class Link:
     _trips_us: tuple[int, ...] = field(init=False, repr=False, compare=False)
     """The latency in microseconds."""
     tcp: bool = field(default=False, kw_only=True)
+
+    if TYPE_CHECKING:  # the argument may be a number, but the attribute never is
+
+        def __init__(
+            self,
+            latency: float | Sequence[float] = ...,
+            loss: float = ...,
+            duplication: float = ...,
+            reordering: float = ...,
+            bandwidth: float | None = ...,
+            *,
+            tcp: bool = ...,
+        ) -> None: ...
 
     def __post_init__(self) -> None:
         times = _times(self.latency)
@@ -318,16 +332,16 @@ def _parts_per_65536(probability: float) -> int:
 
 def _times(latency: object) -> tuple[float, ...]:
     """Validate a ``latency`` argument, and return its delays in ascending order. The argument is
-    either a (minimum, maximum) pair, or three or more measured delays. Raises UsageError.
+    a number, a (minimum, maximum) pair, or three or more measured delays. Raises UsageError.
     """
-    given = tuple(latency) if isinstance(latency, Iterable) else ()
+    given = tuple(latency) if isinstance(latency, Iterable) else (latency, latency)
     times = [time for time in map(_number, given) if time is not None]
     if len(times) > 2:
         times.sort()
     if len(given) < 2 or len(times) < len(given) or not 0 <= times[0] <= times[-1] <= _LONGEST_S:
         raise UsageError(
             f"latency={shortened(latency)}; give (lowest, highest), or three or more measured "
-            f"delays. Each value must be from 0 to {_LONGEST_S} seconds"
+            f"delays, or a plain number. Each value must be from 0 to {_LONGEST_S} seconds"
         )
     return tuple(times)
 

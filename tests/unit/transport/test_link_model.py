@@ -175,7 +175,10 @@ def test_probabilities_are_never_rounded_to_0_or_1() -> None:
         ({"latency": (-0.1, 0.1)}, "latency"),
         ({"latency": (0.0, float("inf"))}, "latency"),
         ({"latency": (float("nan"), 1.0)}, "latency"),
-        ({"latency": 0.1}, "latency"),
+        ({"latency": -0.1}, "latency"),
+        ({"latency": True}, "latency"),
+        ({"latency": None}, "latency"),
+        ({"latency": float("inf")}, "latency"),
         ({"latency": (0.1,)}, "latency"),
         ({"latency": ("0", "1")}, "latency"),
         ({"latency": "123"}, "latency"),
@@ -196,6 +199,12 @@ def test_probabilities_are_never_rounded_to_0_or_1() -> None:
 def test_invalid_link_error_names_the_field(arguments, reason) -> None:
     with pytest.raises(UsageError, match=reason):
         Link(**arguments)
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.01, 2])
+def test_plain_number_is_a_constant_latency(delay_s) -> None:
+    link, bounded = Link(latency=delay_s), Link(latency=(delay_s, delay_s))
+    assert link == bounded and repr(link) == repr(bounded)
 
 
 def test_links_compare_and_hash_by_value() -> None:
