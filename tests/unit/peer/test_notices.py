@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, contextmanager, redirect_stderr
 from functools import partial
 from itertools import product
 from pathlib import Path
+from typing import get_args
 from unittest.mock import patch
 
 import pytest
@@ -20,6 +21,7 @@ from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
+from gossipbook.framework.events import StallCause
 from gossipbook.peer import notices
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import stall_fields
@@ -129,13 +131,30 @@ def test_page_names_the_missing_witness_with_or_without_a_link():
 
     linked = {"caught_up": True, "links": [{}], "finality": {}, "stall": run_in_virtual_time(stall)}
     peers = [linked, linked | {"caught_up": False}, linked | {"caught_up": False, "links": []}]
+    for text, is_warning in page_standings(peers):
+        assert is_warning and "Not final: 0 witnesses are" in text and "; dan is away" in text
+        assert "`join`" not in text
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+def test_page_keeps_a_name_with_dots_and_leaves_out_every_remedy():
+    name, peers, expected = "Dr. J. Waite Jr.", [], []
+    for cause in get_args(StallCause):
+        for problem in "away", "lost votes", "last word":
+            witness = gb.WitnessStatus(MEMBERS["dan"], problem)
+            stall = gb.FinalityStalled(0, 1, (witness,), cause)
+            fields = {"message": stall.tell(lambda _: name)}
+            peers.append({"caught_up": True, "finality": {}, "stall": fields})
+            diagnosis = f"{stall.cause_in_words}; {name} {witness.problem_in_words}"
+            expected.append([f"Not final: {diagnosis}. New trades may be rolled back.", True])
+    assert page_standings(peers) == expected
+
+
+def page_standings(peers):
     program = (Path(gb.__file__).parent / "services/web/page/standing.js").read_text()
     program += f"console.log(JSON.stringify({json.dumps(peers)}.map(describeStanding)))"
     command = ["node", "--input-type=module", "--eval", program]
-    output = subprocess.check_output(command, timeout=60)
-    for text, is_warning in json.loads(output):
-        assert is_warning and "Not final: 0 witnesses are" in text and "; dan is away" in text
-        assert "`join`" not in text
+    return json.loads(subprocess.check_output(command, timeout=60))
 
 
 @virtual_time

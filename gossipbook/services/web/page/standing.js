@@ -1,6 +1,9 @@
 // The status line of a peer that responds: whether its prices are current, and become final.
 
 const TENTATIVE = "New trades may be rolled back.";
+// How the remedy in a stall's message begins. A full stop alone may belong to a name: "Dr. Ng".
+const REMEDY =
+  /\. (?:Check this|Wait[,;]|Waiting cannot|(?:Start|Repair) the|Upgrade them|Open a TCP|Run `)/;
 
 // Return the status line, and whether it is a warning.
 export function describeStanding(peer) {
@@ -21,5 +24,5 @@ export function describeStanding(peer) {
 
 // Return the cause and the missing witnesses. The message's later sentences are for an operator.
 function diagnosis(stall) {
-  return stall.message.split(". ")[0].replace("no trade becomes final: ", "");
+  return stall.message.split(REMEDY)[0].replace("no trade becomes final: ", "");
 }
