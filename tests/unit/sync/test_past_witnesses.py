@@ -11,10 +11,13 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 from campaigns.folders.machines import Machine, Process, without_sockets
+from support.protocol_driver import key
 from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
+from gossipbook.cli.prompt.session import Session
 from gossipbook.folder import joining
 from gossipbook.services.health import why_behind
 from gossipbook.signing import recovery_wait
@@ -212,3 +215,23 @@ async def test_all_members_are_awaited_until_the_skipped_handovers_are_known(tmp
         await club.stop(club.dan)
         await club.restore_backup(tmp_path / "saved")
         await club.assert_bob_awaits("ann")
+
+
+async def test_wait_for_a_running_member_behind_a_router_is_explained_at_both_ends():
+    genesis = gb.Genesis("club", [gb.Market("DEMO")], [key(1).peer_id], quorum="majority")
+    opening = testing.open_cluster(genesis, 4, witnesses=1, autopilot=True, dialable=[0])
+    async with opening as cluster:
+        await trio.sleep(25)
+        seats = cluster.peers[0].membership.witnesses
+        *others, last = sorted([1, 2, 3], key=lambda index: cluster.peers[index].peer_id in seats)
+        for index in *others, 0, last:
+            await cluster.leave(index)
+            await trio.sleep(8)
+        for index in range(4):
+            await cluster.restart(index, "lost" if index == last else "kept")
+        await cluster.peers[0].submit(crossing(10), retry=True)
+        await trio.sleep(3 * LONG_S)
+        remedy = cluster.peers[0].stall.remedy
+        assert remedy.index("router") < remedy.index("`health`") < remedy.index("continue")
+        with pytest.raises(gb.UsageError, match=r"a router keeps them.*omit --autopilot"):
+            await Session(cluster.peers[last]).answer("health")
