@@ -12,6 +12,7 @@ failed. At each review, the first row that applies decides::
 
     situation                                          the intent
     its goal is reached                                has succeeded
+    its new key has the funds, but was not admitted    has taken effect in part
     this peer has had a seat since it last signed      follows its own approval
     our entry is unsealed, or a witness holds it       waits
     another change has made it impossible              has failed
@@ -216,7 +217,7 @@ class Intents(Component):
         if intent.is_reached(self._replica):
             return Outcome.REACHED
         if is_reached(intent.goal, self._replica):  # only in the roster
-            return Outcome.LOST
+            return self._outcome_without_admission(intent)
         if self._replica.is_closed(self._own_id):
             return Outcome.UNDECIDED
         self._follow_revisions(intent)
@@ -232,6 +233,15 @@ class Intents(Component):
         if self._is_impossible(intent):
             return Outcome.LOST
         return Outcome.OPEN if sign is None else self._ask_again(intent, sign)
+
+    def _outcome_without_admission(self, intent: Intent) -> Outcome:
+        """Decide a replacement whose old key another change has retired first. After a removal it
+        still passes the funds on, whereas a rival replacement has left none.
+        """
+        if self._replica.sealed.checkpoint_is_due:  # which passes funds on
+            return Outcome.OPEN
+        has_funds = intent.newcomer is not None and self._replica.has_endowment(intent.newcomer)
+        return Outcome.FUNDS_ONLY if has_funds else Outcome.LOST
 
     def _ask_again(self, intent: Intent, sign: Callable[[bytes], None]) -> Outcome:
         witnesses, now_us = self._replica.sealed.membership.witnesses, self._outbox.now_us

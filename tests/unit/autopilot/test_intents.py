@@ -4,12 +4,13 @@ from contextlib import suppress
 
 import pytest
 import trio
-from support.club import ORDER, club, place_promptly, seated
+from support.club import GENESIS, ORDER, club, place_promptly, seated
 from support.guests import final_reply, invite
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.cli.prompt.listings import approve_listing
 from gossipbook.cli.prompt.naming import name_member
 from gossipbook.transport.join_frames import Welcome
@@ -292,3 +293,34 @@ async def test_replacement_beside_a_rival_succeeds_only_if_its_key_is_admitted(h
         assert set(ann.membership.members) - founders == made
         if hosts != seated(cluster):
             assert set(ann.keys_of(old)) == {old, *made}
+
+
+@pytest.mark.parametrize("is_removal", [True, False], ids=["removal", "replacement"])
+async def test_replacement_beside_a_rival_says_whether_its_key_has_the_funds(is_removal):
+    old, other, new = sorted(key(number).peer_id for number in (20, 21, 22))
+    rival = gb.Remove(old) if is_removal else gb.Replace(old, other)
+    genesis = GENESIS.changed(markets=[gb.Market("TEA", funds=gb.Funds(quantity=5, cash=500))])
+
+    async def replace(peer):
+        verdict = "only in part.*has its funds.*`admit KEY" if is_removal else "has failed"
+        with pytest.raises(gb.GossipbookError, match=verdict):
+            await peer.approve(gb.Replace(old, new), wait=True)
+
+    async with testing.open_cluster(genesis, 3, witnesses=3, autopilot=True) as cluster:
+        ann = cluster.peers[0]
+        await trio.sleep(10)
+        await ann.approve(gb.Admit(old, witness=False), wait=True)
+        await trio.sleep(1)
+        async with trio.open_nursery() as nursery:
+            cluster.partition([0], [1], [2])
+            for peer in cluster.peers:  # the seal after these orders has both rivals
+                await peer.submit(ORDER)
+            await trio.sleep(0.2)
+            for peer in cluster.peers:
+                await peer.approve(rival)
+                nursery.start_soon(replace, peer)
+            await trio.sleep(0.1)
+            cluster.heal()
+        assert new not in ann.membership.members
+        await ann.approve(gb.Admit(new, witness=False), wait=True)
+        assert ann.replica.has_endowment(new) == is_removal
