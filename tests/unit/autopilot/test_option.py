@@ -30,6 +30,8 @@ def test_start_founds_a_majority_market_whose_folder_forgets_the_option(tmp_path
     assert gb.Genesis.load(tmp_path / "ann/market.network").quorum == "majority"
     second = start(tmp_path)
     assert second.returncode == 0 and "autopilot" not in second.stdout
+    rule = "\n         Beside a server, only machines that stay on should volunteer.\n"
+    assert rule in first.stdout and rule not in second.stdout
     assert second.stderr.count("restart it with --autopilot") == 1
     assert "restart it with --autopilot" not in first.stderr
 

@@ -15,6 +15,9 @@ from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 from gossipbook.util.plurals import plural
 
+WHO_VOLUNTEERS = "Beside a server, only machines that stay on should volunteer."
+"""Otherwise a laptop can get the last seat, and stall the market while it sleeps."""
+
 
 @click.command(cls=Command)
 @click.argument("who", metavar="[NAME|COUNT]", default="1")
@@ -93,6 +96,8 @@ def describe_invitation(peer: gb.Peer, issued: Issued, invitation: Invitation) -
         lines.append(Line(f"         {text}", "dim"))
     if warning := inspection.invitation_advice(peer, invitation):
         lines.append(Line(f"         {warning}", "bad"))
+    if inspection.runs_autopilot(peer):
+        lines.append(Line(f"         {WHO_VOLUNTEERS}", "dim"))
     return Answer(lines, {"invitation": invitation.text(), **invitation_fields(issued)})
 
 
