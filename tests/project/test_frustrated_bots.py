@@ -40,6 +40,10 @@ def example(name, file, **arguments):
     return taught(name, f"examples/{file}.py", **arguments)
 
 
+def app_of_the_readme():
+    return printed("README.md", "gb.TlsTransport", side="buy").main
+
+
 def market_maker():
     return partial(make_market, printed("examples/market_maker.py"))
 
@@ -54,7 +58,7 @@ def student():
 
 TUTORIAL = "docs/tutorial.md", "TEA = gb.Genesis", "def seller", "def careful_buyer"
 BOTS = {
-    "readme's app": Bot(taught("main", "README.md", "gb.join_market"), "KWH", 1, limit=3),
+    "readme's app": Bot(app_of_the_readme, "TEA", 1, limit=3),
     "careful buyer": Bot(taught("careful_buyer", *TUTORIAL), "TEA-EUR", 5, limit=5),
     "seller": Bot(taught("seller", *TUTORIAL), "TEA-EUR", 1),
     "testing guide": Bot(taught("bot", "docs/guides/testing.md", "def bot"), "TEA", 3, limit=2),

@@ -2,12 +2,10 @@
 
 import csv
 import re
-import socket
-from contextlib import ExitStack
 
 import pytest
 import trio
-from support.plain_market import EXAMPLE, Terminals, lose_store
+from support.plain_market import EXAMPLE, Terminals, lose_store, with_free_ports
 from support.programs import ROOT, run_python
 from support.virtual_time import virtual_time
 
@@ -63,7 +61,7 @@ async def test_lost_store_costs_no_order_even_if_its_peer_names_nobody(
 
     async def run(name, duration_s):
         program = {"print": lambda view, flush: lines.update({name: view.splitlines()[-1]})}
-        exec(PROGRAM.partition("trio.run")[0], program)
+        exec(PROGRAM.partition("if __name__")[0], program)
         with trio.move_on_after(duration_s):
             await program["main"](name, name, [] if name == "ann" else ["ann"])
 
@@ -176,11 +174,3 @@ def commands_of(guide):
     """Return the addresses in each peer's command, beginning with its own."""
     commands = re.findall(r"(?m)^    (\w+)\$ python market.py \1 (.*)", guide)
     return {name: addresses.split() for name, addresses in commands}
-
-
-def with_free_ports(text):
-    with ExitStack() as stack:
-        for printed in set(re.findall(r"127\.0\.0\.1:\d+", text)):
-            _, port = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()
-            text = text.replace(printed, f"127.0.0.1:{port}")
-    return text

@@ -1,17 +1,18 @@
 """The README's examples run, and the documented `make` targets exist."""
 
 import re
-from functools import partial
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
-import trio
 from hypothesis import Phase, seed
 from support.library_bugs import CONVERGENCE_BUGS
+from support.plain_market import Terminals, lose_store, with_free_ports
 from support.programs import run_python
 
 import gossipbook as gb
+from gossipbook.storage.offline_peer import open_ledger
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
@@ -26,22 +27,33 @@ def test_first_program_prints_the_output_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.trio
-async def test_app_buys_once_although_it_runs_twice(tmp_path: Path) -> None:
-    async def run_bot() -> None:
-        bot = partial(run_python, "-c", APP, invitation, cwd=tmp_path)
-        done = await trio.to_thread.run_sync(bot)
-        assert (done.stdout, done.stderr) == (APP.rpartition("# ")[2], "")
+def test_app_trades_once_despite_a_restart_and_a_lost_store(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    commands = re.findall(r"(?m)^    \w+\$ python app.py (.*)", with_free_ports(README))
+    (shown,) = re.findall(r"(?m)^    (quantity .*)", README)
+    expected = {"ann": "quantity -3, cash 150 (bought 0, sold 3)", "bob": shown}
+    # A background job would ignore Ctrl-C.
+    prelude = "import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
+    (tmp_path / "app.py").write_text(prelude + APP)
 
-    market = gb.Market("KWH", tick_size="0.01")  # as `gossipbook start` makes it
-    async with gb.start_market(
-        tmp_path / "ann", market, listen="127.0.0.1:0", autopilot=True
-    ) as ann:
-        await ann.place(gb.LimitOrder("KWH", "sell", price=40, quantity=10))
-        invitation = ann.invite()
-        await run_bot()
-        await run_bot()
-        assert ann.position("KWH").sold == 3
+    def run_both() -> None:
+        with Terminals(tmp_path, "app.py") as terminals:
+            for command in commands:
+                terminals.start(*command.split())
+            deadline_s = time.monotonic() + 120
+            while not all(terminals.view(name).endswith(line) for name, line in expected.items()):
+                assert time.monotonic() < deadline_s
+                time.sleep(0.05)
+            terminals.interrupt_all()
+
+    run_both()
+    lose_store(tmp_path, "ann")
+    run_both()
+    assert "Traceback" not in capfd.readouterr().err
+    for name in expected:
+        with open_ledger(tmp_path / f"{name}.db") as opened:
+            assert opened.peer.entry_count == 2
 
 
 @pytest.mark.long

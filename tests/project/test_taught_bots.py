@@ -148,9 +148,15 @@ def case(load):
 
 
 @case
-def joining_bot_of_the_readme():
-    page = printed("README.md", "gb.join_market")
-    return network(GENESIS, peers=2), player(GENESIS, page.main, invariant=buys_at_most_three)
+def app_of_the_readme():
+    page = printed("README.md", "gb.TlsTransport", side="buy")
+
+    def orders_once(peers):
+        authors = [command.command_id.author for command in peers[0].commands("TEA")]
+        assert authors.count(peers[BOT].peer_id) == 1
+
+    schedules = network(TEA, peers=2, witnesses=0, ticks=(48, 52))
+    return schedules, player(TEA, page.main, check=orders_once)
 
 
 @case
@@ -489,7 +495,8 @@ def printed(path, *phrases, **names):
         blocks = re.findall(r"(?ms)^```py(?:thon)?\n(.*?)^```", source)
         source = "".join(next(block for block in blocks if phrase in block) for phrase in phrases)
     module = ast.parse(source)
-    module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
+    runs_main = ast.Expr | ast.With
+    module.body = [node for node in module.body if not isinstance(node, runs_main)]
     for node in module.body:
         match node:
             case ast.AsyncFunctionDef(name="main", body=[*_, ast.AsyncWith(body=body)]):

@@ -9,10 +9,8 @@ from functools import partial
 import pytest
 import trio
 from click.testing import CliRunner
-from project.test_readme import APP
 from project.test_taught_bots import ROOT, printed
 from support.club import club, seated
-from support.programs import run_python
 from support.trio_peers import until
 from support.virtual_time import real_time, virtual_time
 
@@ -63,15 +61,20 @@ async def test_loop_of_rounds_goes_on_after_a_restart():
 
 
 @real_time
-async def test_app_of_the_readme_joins_and_buys_and_ask_halts(tmp_path):
+async def test_guest_buys_once_although_it_joins_twice_and_ask_halts(tmp_path):
     market, store = gb.Market("KWH", tick_size="0.01"), str(tmp_path / "ann/me.db")
     async with (
         seat_at_a_server(tmp_path, market),
         gb.start_market(tmp_path / "ann", market, **OPTIONS) as ann,
     ):
-        bot = partial(run_python, "-c", APP, ann.invite(), cwd=tmp_path)
+        invitation = ann.invite()
         await ann.place(gb.LimitOrder("KWH", "sell", price=40, quantity=10))
-        assert (await trio.to_thread.run_sync(bot)).stdout == APP.rpartition("# ")[2]
+        for _ in range(2):
+            async with gb.join_market(invitation, tmp_path / "bob", listen="127.0.0.1:0") as bob:
+                order = gb.LimitOrder("KWH", "buy", price=50, quantity=3)
+                result = await bob.place(order, client_id=1, retry=True)
+                assert str(result) == "buy 3 at 50.00 in KWH: filled; 40.00 on average"
+                assert bob.position("KWH").bought == 3
         async with control_socket.answer_clients(ann, store):
             words = ["ask", store, "halt", "KWH"]
             result = await trio.to_thread.run_sync(CliRunner().invoke, gossipbook, words)

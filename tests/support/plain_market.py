@@ -1,7 +1,9 @@
 """Runs the guide's simplest market, ``examples/plain_market.py``, in real processes."""
 
 import os
+import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -43,7 +45,7 @@ class Terminals(ExitStack):
         while self._running:
             _, process = self._running.popitem()
             process.send_signal(signal.SIGINT)
-            process.wait(timeout=60)
+            assert process.wait(timeout=60) == 0
 
     def wait_until_equal(self, *names, order_count=None, timeout_s=120):
         """Wait until these terminals show one root and this count, and return the seconds that it
@@ -74,3 +76,11 @@ def lose_store(folder, name):
     assert files, f"{name} has no store"
     for file in files:
         file.unlink()
+
+
+def with_free_ports(text):
+    with ExitStack() as stack:
+        for printed in set(re.findall(r"127\.0\.0\.1:\d+", text)):
+            _, port = stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()
+            text = text.replace(printed, f"127.0.0.1:{port}")
+    return text
