@@ -41,7 +41,8 @@ So demotions come first, and only a sole witness ever depends on the vote of a n
 Promotions are not left to the coordinator alone, because it may have no link to the standbys. If
 nothing has happened after a *turn* of one second, the next witness may propose. Two or four
 witnesses shrink only after each has had its turn to promote. The turns to demote begin with the
-witness that has been seated for the longest (``ranking.py``).
+witness that has been seated for the longest, and a sole witness backs off before it yields to the
+same standby again (``ranking.py``).
 """
 
 from collections.abc import Iterator, Mapping
@@ -95,6 +96,8 @@ class View:
     """The witnesses and the proven standbys, the best first."""
     longer_seated_count: int = 0
     """How many witnesses have had their seats for longer than this one."""
+    may_yield: bool = True
+    """Whether this witness's backoff towards the first of the ranking is over."""
     may_miss_standbys: bool = False
     """Whether this sole witness is behind a router, and has news of a peer that is not linked."""
     turn: int = 0
@@ -241,7 +244,7 @@ def _resizing(view: View) -> list[Decision]:
 
 def _second_seat(view: View) -> list[Decision]:
     """Promote the only proven standby. Either a third witness follows, or the better one stays."""
-    if view.ranking[0] != view.own_id:
+    if view.ranking[0] != view.own_id and view.may_yield:
         return _promotions(view.proven, "it is easier to reach, or has run for longer")
     if view.may_miss_standbys and view.turn >= LAST_TURN:
         return _promotions(view.proven, "it may reach volunteers that the sole witness cannot")

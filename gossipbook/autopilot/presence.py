@@ -114,15 +114,17 @@ class Presence(Component):
         if len(ordered) > 1:
             self._looked_for = self._known_peers()
         missed = self._missed_peers()
+        ranking = self._ranking.ordered([*ordered, *proven])
         view = View(
             own_id=self._own_id,
             membership=membership,
             seats=self._seats,
             standbys=standbys,
             proven=proven,
-            ranking=self._ranking.ordered([*ordered, *proven]),
+            ranking=ranking,
             dialable=tuple(filter(self._ranking.is_dialable, proven)),
             longer_seated_count=self._ranking.longer_seated_count,
+            may_yield=now_us >= self._ranking.next_yield_us(ranking[0]),
             may_miss_standbys=bool(missed),
         )
         # Without a majority, it may be this peer that is cut off.
@@ -138,6 +140,8 @@ class Presence(Component):
         times_us = [since_us + GRACE_US for since_us in self._silent_us.values()]
         if len(view.seats) < MAX_SEATS:
             times_us += map(self._proven_us, view.standbys)
+        if len(view.seats) == 1:
+            times_us.append(self._ranking.next_yield_us(view.ranking[0]))
         if len(view.seats) != MAX_SEATS and view.turn < LAST_TURN:
             times_us.append(self._situation_us + (view.turn + 1) * TURN_US)
         return min((at_us for at_us in times_us if at_us > self._outbox.now_us), default=None)

@@ -24,6 +24,9 @@ not move back and forth.
 Nothing here is stored or sent, so peers can disagree: after a partition, each side holds that the
 other was away. But a witness that is away loses its seat. The witness that has been seated for the
 longest has therefore seen the most, and the policy lets it choose first whom to demote.
+
+Two peers may even each rank the other first. So a sole witness backs off exponentially before it
+yields to the same peer again, for as long as that peer's tenure lasts.
 """
 
 from collections.abc import Collection, Iterable
@@ -44,6 +47,9 @@ STARTING_US = 2_000_000
 WAKING_US = 20_000_000
 """The same after a sleep, when the Wi-Fi has to return, and the old links have to time out."""
 
+FIRST_BACKOFF_US = 60_000_000
+"""The least time between two yields to one peer. It doubles, and so allows 20 yields in a year."""
+
 MAX_REMEMBERED_KEYS = 1_024
 
 
@@ -57,6 +63,9 @@ class _Tenure:
     dialled_from: set[str] = field(default_factory=set)
     """The scopes in which a dial to the peer has succeeded. It may return at another place."""
     is_dialled_back: bool = False
+    yield_count: int = 0
+    """How often we have yielded the sole seat to the peer."""
+    next_yield_us: int = 0
 
 
 class Ranking(Component):
@@ -67,6 +76,9 @@ class Ranking(Component):
         self._peering = peering
         self._past = past
         self._own = _Tenure(since_us=0)
+        self._woke_us = 0
+        self._scopes_before_sleep: set[str] = set()
+        self._linked_through_sleep: set[PeerId] = set()
         self._tenures: dict[PeerId, _Tenure] = {}
         self._membership = self._replica.sealed.membership
         self._seated = list(self._membership.witnesses)  # in the order of their promotions
@@ -87,11 +99,15 @@ class Ranking(Component):
         """Return whether a dial to a peer, which may be this one, has succeeded in its tenure. In
         a market that spans the internet, a dial within a private network proves nothing.
         """
-        scopes = self._tenure_of(key).dialled_from
+        scopes = self._own_scopes() if key == self._own_id else self._tenure_of(key).dialled_from
         if not scopes or PUBLIC in scopes:
             return bool(scopes)
         links = self._peering.member_links()
         return not any(link.scope == PUBLIC and link.via is None for link in links)
+
+    def next_yield_us(self, key: PeerId) -> int:
+        """Return from when this peer may yield the sole seat to one that outranks it."""
+        return self._tenure_of(key).next_yield_us
 
     @property
     def longer_seated_count(self) -> int:
@@ -111,7 +127,18 @@ class Ranking(Component):
 
     def _on_standstill(self, paused_us: int) -> None:
         if paused_us + self._outbox.clock.jump_us > GRACE_US:
+            self._woke_us = self._outbox.now_us
+            self._scopes_before_sleep = self._own_scopes()
+            self._linked_through_sleep = set(self._peering.by_peer)
             self._own = _Tenure(since_us=self._outbox.now_us + WAKING_US)
+
+    def _own_scopes(self) -> set[str]:
+        """Return the scopes in which this peer can be dialled. It may wake at another place, so
+        earlier dials count only if a link outlasts the sleep. That link's peer counts them too.
+        """
+        if not self._linked_through_sleep:
+            return self._own.dialled_from
+        return self._own.dialled_from | self._scopes_before_sleep
 
     # ---------------------------------------------------------------- links
 
@@ -156,6 +183,8 @@ class Ranking(Component):
                 self._outbox.put(Dial(address, key))
 
     def _on_link_lost(self, link: Link) -> None:
+        if link.heard_us <= self._woke_us:
+            self._linked_through_sleep.discard(link.peer_id)
         if link.peer_id not in self._peering.by_peer:
             lost_us = link.heard_us if link.is_stale else self._outbox.now_us
             self._tenure_of(link.peer_id).unlinked_us = lost_us
@@ -179,9 +208,17 @@ class Ranking(Component):
             self._own.since_us = now_us + WAKING_US  # it was this peer that was away
         elif after.members != before.members:  # a guest was not here before us
             self._own.since_us = min(self._own.since_us, now_us - 1)
+        if len(before.witnesses) == 1 and after.witnesses != before.witnesses:
+            self._count_yield(to=self.ordered(after.witnesses)[0])
         if len(before.witnesses) == 2 and len(after.witnesses) == 1:
             earliest_us = min(self._tenure_of(key).since_us for key in before.witnesses)
             self._tenure_of(after.witnesses[0]).since_us = earliest_us - 1
+
+    def _count_yield(self, *, to: PeerId) -> None:
+        if to != self._own_id:
+            tenure = self._tenure_of(to)
+            tenure.next_yield_us = self._outbox.now_us + FIRST_BACKOFF_US * 2**tenure.yield_count
+            tenure.yield_count += 1
 
     def _seems_away(self, key: PeerId) -> bool:
         """Return whether a peer has no link to us, or has just returned from an absence."""

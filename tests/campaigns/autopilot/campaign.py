@@ -37,7 +37,9 @@ MIXED_NIGHTS = {nights.night: 1.5}
 NIGHTS = MIXED_NIGHTS | {nights.night_with_a_server: 2, nights.loss_while_others_are_away: 1.5}
 MAX_NIGHT_SIZE = 6
 """The cost of an evening grows with the cube of the members."""
-LIMIT_S = 10 * nights.NIGHT_S
+SHARED_SLEEP_CHANCE = 0.25
+"""That episode ends a story, because it leaves few members running."""
+LIMIT_S = 13 * nights.NIGHT_S
 
 
 def play_story(seed, *, size=None):
@@ -101,3 +103,7 @@ async def _drawn_plot(story):
         await episode(story)
         await story.resume()
         await (trio.sleep(draw.uniform(0, 6)) if draw.random() < 0.6 else story.until_change())
+    may_share_sleep = world.size <= MAX_NIGHT_SIZE and not world.is_mixed
+    if may_share_sleep and draw.random() < SHARED_SLEEP_CHANCE:
+        story.club.note("episode: shared_sleep")
+        await nights.shared_sleep(story)

@@ -16,6 +16,8 @@ SETTLING_S = 240
 """Longer than the probation of a volunteer that has lost three seats."""
 QUIET_S = 12
 """Longer than any wait of the policy, apart from probations."""
+RESTING_S = 130
+"""Longer than the first two waits before a seat is yielded again."""
 SENIORITY_S = 10
 """The lead by which a volunteer has outlasted another, whenever their links came up."""
 
@@ -180,6 +182,16 @@ class Judge:
     async def wait_until_settled(self):
         rule = "the volunteers fill five, three or one seats"
         await until(lambda: self.is_settled, rule, within_s=SETTLING_S, poll_s=0.5)
+
+    async def check_seats_rest(self):
+        """Demand that the volunteers agree on their ranks, and do not just back off. A backoff may
+        have delayed one move of the last seat, which takes two changes.
+        """
+        await self.wait_until_settled()
+        before = self._counts["changes"]
+        await trio.sleep(RESTING_S)
+        count = self._counts["changes"] - before
+        require(count <= 2, "changes end once the faults have", f"{count} more have followed")
 
     async def _settles_quietly(self):
         await self.wait_until_settled()

@@ -53,6 +53,36 @@ async def night_with_a_server(story):
     story.counts["nights with a server"] += 1
 
 
+async def shared_sleep(story):
+    """Two volunteers share a laptop, whose lid closes a few times. Their link outlasts that.
+
+    Often the others have gone home. The founder has restarted, so that the last seat can move.
+    """
+    club, draw = story.club, story.draw
+    await story.settle()
+    dialable = [member for member in club.volunteers if member.is_dialable]
+    if len(dialable) < 2:
+        return
+    pair = draw.sample(dialable, 2)
+    if draw.random() < 0.7:
+        for member in [each for each in club.healthy if each not in pair]:
+            await _quit(story, member)
+    if (founder := club.members[0]) in pair:
+        await _quit(story, founder)
+        await arrive(story, [founder])
+    for _ in range(draw.randint(1, 3)):
+        await story.settle()
+        await trio.sleep(NOTICED_S)
+        is_alone = len(club.healthy) == len(pair)
+        for member in pair:
+            await club.fall_asleep(member)
+        await story.rest(draw.choice([12, NIGHT_S if is_alone else NOTICED_S]))
+    await story.settle()
+    await trio.sleep(NOTICED_S)
+    await story.judge.check_seats_rest()
+    story.counts["shared sleeps"] += 1
+
+
 async def loss_while_others_are_away(story):
     """A former sole witness loses its store, and recovers beside members that missed its handover.
 

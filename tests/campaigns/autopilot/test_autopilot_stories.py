@@ -2,7 +2,7 @@
 
 import pytest
 import trio
-from campaigns.autopilot import episodes
+from campaigns.autopilot import episodes, nights
 from campaigns.autopilot.campaign import play, play_drawn, play_story
 from campaigns.autopilot.club import Kind
 from campaigns.autopilot.hosting import TRUE_FAILURE, TRUE_SUCCESS
@@ -14,6 +14,7 @@ from gossipbook.approvals.goals import ListingGoal
 from gossipbook.approvals.own_approvals import Outcome
 from gossipbook.autopilot.intents import Intents
 from gossipbook.autopilot.pilot import Autopilot
+from gossipbook.autopilot.ranking import Ranking
 from gossipbook.autopilot.requests import Requests
 from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
@@ -66,6 +67,13 @@ def test_four_witnesses_that_stop_together_on_a_busy_machine_hand_over():
         await story.judge.check_clean_stops()
 
     assert play(plot, World(size=5, slowness=BUSY))["judged clean stops"]
+
+
+def test_pair_that_disagrees_after_a_shared_sleep_is_found(monkeypatch):
+    assert play(nights.shared_sleep, World(size=2), seed=1)["shared sleeps"]
+    monkeypatch.setattr(Ranking, "_own_scopes", lambda ranking: ranking._own.dialled_from)
+    with pytest.raises(Violation, match=r"^changes end"):
+        play(nights.shared_sleep, World(size=2), seed=1)
 
 
 def test_work_takes_time_and_replays_identically():

@@ -59,6 +59,7 @@ ROWS = {
     "a newer one lets it": (view_of("++", turn=2, longer_seated_count=1), []),
     "and then decides itself": (view_of("++", turn=3, longer_seated_count=1), [gb.Demote(B)]),
     "one yields to a better one": (view_of("+", proven=[B], best=[B]), [promote(B)]),
+    "unless it backs off": (view_of("+", proven=[B], best=[B], may_yield=False), []),
     "three do not": (view_of("+++", proven=[D], best=[D], turn=10), []),
     "missed standbys get time": (view_of("+", proven=[B], may_miss_standbys=True, turn=9), []),
     "and then a way in": (view_of("+", proven=[B], may_miss_standbys=True, turn=10), [promote(B)]),

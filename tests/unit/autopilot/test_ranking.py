@@ -1,6 +1,7 @@
 """Who gets the last seat, and that it then stays there."""
 
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -8,6 +9,7 @@ from support.club import club, place_promptly, seated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.autopilot.ranking import Ranking
 from gossipbook.framework.interface import PUBLIC
 
 pytestmark = [virtual_time, pytest.mark.long]
@@ -120,6 +122,57 @@ async def test_two_that_each_take_the_other_for_the_senior_do_not_oscillate():
         nursery.start_soon(reboot, cluster, SERVER)
         await reboot(cluster, LAPTOP)
         assert len(await settled_seats(cluster)) == 1
+
+
+@pytest.mark.parametrize(("seconds", "stops_clock"), [(600, True), (12, False)])
+async def test_two_that_have_slept_together_do_not_oscillate(seconds, stops_clock):
+    async with pair_with_a_reseated_founder() as cluster:
+        for _ in range(3):
+            async with trio.open_nursery() as nursery:
+                for index in LAPTOP, SERVER:
+                    nursery.start_soon(
+                        partial(nap, cluster, index, seconds, stops_clock=stops_clock)
+                    )
+            assert len(await settled_seats(cluster)) == 1
+
+
+async def test_peer_that_wakes_without_its_links_does_not_count_itself_dialable():
+    async with pair_with_a_reseated_founder() as cluster:
+        laptop = cluster.peers[LAPTOP]
+        assert laptop.running.autopilot.ranking.is_dialable(laptop.peer_id)
+        cluster.partition([LAPTOP])
+        await nap(cluster, LAPTOP)
+        await trio.sleep(20)
+        assert not laptop.running.autopilot.ranking.is_dialable(laptop.peer_id)
+
+
+def itself_last(ranking, keys):
+    return tuple(sorted(keys, key=lambda key: key == ranking._own_id))
+
+
+@pytest.mark.parametrize("other_backs_off", [True, False])  # release 0.12 does not
+async def test_two_that_always_rank_each_other_first_back_off(monkeypatch, other_backs_off):
+    async with club(2) as cluster:
+        monkeypatch.setattr(Ranking, "ordered", itself_last)
+        if not other_backs_off:
+            cluster.peers[SERVER].running.autopilot.ranking.next_yield_us = lambda _: 0
+        await place_promptly(cluster.peers[LAPTOP])
+        yielded_minutes, before = [], [LAPTOP]
+        for second in range(600):
+            if before == [LAPTOP] != seated(cluster):
+                yielded_minutes.append(second // 60)
+            before = seated(cluster)
+            await trio.sleep(1)
+        assert yielded_minutes == [0, 1, 3, 7]
+
+
+async def test_server_gets_the_seat_back_at_once_after_each_restart():
+    async with club(2, dialable=[0]) as cluster:
+        for _ in range(3):
+            await cluster.leave(0)
+            await cluster.restart(0)
+            await trio.sleep(25)
+            assert seated(cluster) == [0]
 
 
 async def test_open_port_outranks_a_longer_tenure():
