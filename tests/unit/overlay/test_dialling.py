@@ -76,3 +76,19 @@ def test_lasting_newcomer_is_introduced_once_to_older_links_that_it_may_be_unabl
             outputs += peer.receive(link, ping())
         outputs += peer.handle(TimerFired())
     assert sent_messages(outputs, Peers, 1).count(Peers(((key(4).peer_id, b"newcomer"),))) == 1
+
+
+@pytest.mark.parametrize(
+    ("dialled", "asks"), [([True], True), ([True, False], False), ([True] * 4, False)]
+)
+def test_only_a_peer_with_few_links_that_nobody_dials_asks_for_addresses(dialled, asks):
+    peer = Peer()
+    for link, is_dialled in enumerate(dialled, start=1):
+        peer.link(link, link + 1, b"peer%d" % link, dialled=is_dialled)
+    outputs = []
+    for _ in range(15):
+        peer.now_us += 1_000_000
+        for link in peer.protocol.links:
+            outputs += peer.receive(link.id, ping())
+        outputs += peer.handle(TimerFired())
+    assert (Peers(()) in sent_messages(outputs, Peers)) == asks
