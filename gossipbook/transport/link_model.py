@@ -61,13 +61,13 @@ class Link:
 
         def __init__(
             self,
-            latency: float | Sequence[float] = ...,
-            loss: float = ...,
-            duplication: float = ...,
-            reordering: float = ...,
-            bandwidth: float | None = ...,
+            latency: float | Sequence[float] = (0.005, 0.05),
+            loss: float = 0.0,
+            duplication: float = 0.0,
+            reordering: float = 0.0,
+            bandwidth: float | None = None,
             *,
-            tcp: bool = ...,
+            tcp: bool = False,
         ) -> None: ...
 
     def __post_init__(self) -> None:
