@@ -11,6 +11,9 @@ zeroconf runs its own threads, which pass each address to trio's thread::
 
     multicast --> zeroconf's thread: decode, check --run_sync_soon--> trio: peer.join(address)
 
+A peer that vanishes withdraws nothing. zeroconf then keeps its name for 75 minutes, but its address
+for only two. So names are resolved concurrently, and neither a search nor a stop waits for them.
+
 zeroconf's sockets and records belong to the addresses of its start. So discovery starts anew
 whenever the machine's addresses or the peer's change.
 
@@ -24,6 +27,7 @@ Needs the extra ``lan`` (zeroconf).
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -84,6 +88,9 @@ seconds, in which a Wi-Fi behind a login page carries nothing.
 
 MAX_OFFERS = 256
 """Beyond this, the oldest address is not offered again. Anybody can send announcements."""
+
+MAX_REQUESTS = 128
+"""The most names that await an answer at once. A complete announcement needs no request."""
 
 _NO_MULTICAST = OSError, RuntimeError, ZeroconfError  # RuntimeError: no IPv4 interface
 
@@ -290,6 +297,9 @@ class _Discovery(ServiceListener):
         self._interfaces = interfaces
         self._allows_loopback = any(is_loopback(address) for address in interfaces or ())
         self._zeroconf = Zeroconf(InterfaceChoice.All if interfaces is None else list(interfaces))
+        assert self._zeroconf.loop is not None
+        self._loop = self._zeroconf.loop
+        self._requests: dict[str, asyncio.Task[None]] = {}  # by name; only that loop uses them
         try:
             self._announce(interfaces)
             self._browser = ServiceBrowser(self._zeroconf, SERVICE_TYPE, listener=self)
@@ -314,7 +324,7 @@ class _Discovery(ServiceListener):
         log.info("announced on the local network as %s", info.name, extra={"address": address})
 
     def search_again(self) -> None:
-        """Repeat the queries of a start. This call blocks, too."""
+        """Repeat the queries of a start, and report the cached peers again. This call blocks."""
         earlier = self._browser
         self._browser = ServiceBrowser(self._zeroconf, SERVICE_TYPE, listener=self)
         earlier.cancel()
@@ -322,6 +332,7 @@ class _Discovery(ServiceListener):
     def close(self) -> None:
         """Withdraw the announcement, and stop listening."""
         self._browser.cancel()
+        self._loop.call_soon_threadsafe(self._cancel_requests)
         self._zeroconf.close()
 
     def _is_usable(self, address: str) -> bool:
@@ -330,15 +341,44 @@ class _Discovery(ServiceListener):
         """
         return self._allows_loopback or not is_loopback(parse(address).host)
 
-    # ---------------------------------------------------------------- on zeroconf's thread
+    # ---------------------------------------------------------------- on the browser's thread
 
     def add_service(self, zc: Zeroconf, type_: str, name: str) -> None:
+        """Have a name resolved. A wait here would delay all other names, and ``close``."""
+        with suppress(ZeroconfError):  # a malformed name
+            self._loop.call_soon_threadsafe(self._resolve, ServiceInfo(type_, name))
+
+    def update_service(self, zc: Zeroconf, type_: str, name: str) -> None:
+        """Handle a changed announcement like a new one."""
+        self.add_service(zc, type_, name)
+
+    def remove_service(self, zc: Zeroconf, type_: str, name: str) -> None:
+        """Ignore a withdrawn announcement: the link's failure detector notices a missing peer."""
+
+    # ---------------------------------------------------------------- in zeroconf's event loop
+
+    def _resolve(self, info: ServiceInfo) -> None:
+        name = info.name
+        if info.load_from_cache(self._zeroconf):
+            self._on_resolved(info)
+        elif name not in self._requests and len(self._requests) < MAX_REQUESTS:
+            self._requests[name] = self._loop.create_task(self._request(info))
+            self._requests[name].add_done_callback(lambda _: self._requests.pop(name))
+
+    async def _request(self, info: ServiceInfo) -> None:
+        with suppress(ZeroconfError):  # a name that cannot be sent
+            if await info.async_request(self._zeroconf, ANSWER_MS):
+                self._on_resolved(info)
+
+    def _cancel_requests(self) -> None:
+        for request in self._requests.values():
+            request.cancel()
+
+    def _on_resolved(self, info: ServiceInfo) -> None:
         """Decode an announcement, and report its peer."""
-        info = zc.get_service_info(type_, name, ANSWER_MS)
-        found = None if info is None else decode(info, self._network, own_interfaces())
+        found = decode(info, self._network, own_interfaces())
         if found is None or found.peer_id == self._peer.peer_id:
             return
-        assert info is not None
         address = in_own_zone(found.address, info, own_zones(self._interfaces))
         if address is None:
             log.warning(
@@ -348,13 +388,6 @@ class _Discovery(ServiceListener):
             )
         elif self._is_usable(address):
             self._report(Found(found.peer_id, address))
-
-    def update_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Handle a changed announcement like a new one."""
-        self.add_service(zc, type_, name)
-
-    def remove_service(self, zc: Zeroconf, type_: str, name: str) -> None:
-        """Ignore a withdrawn announcement: the link's failure detector notices a missing peer."""
 
 
 # ---------------------------------------------------------------- announcement format

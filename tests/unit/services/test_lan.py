@@ -31,7 +31,7 @@ from gossipbook.peer import inspection
 
 lan = pytest.importorskip("gossipbook.services.lan", reason="needs gossipbook[lan]")
 
-from zeroconf import ServiceBrowser, ServiceInfo, ServiceListener, Zeroconf  # noqa: E402
+from zeroconf import DNSOutgoing, ServiceBrowser, ServiceInfo, ServiceListener, Zeroconf  # noqa: E402
 
 LOOPBACK = ["127.0.0.1"]
 ALICE = keypair(1).peer_id
@@ -198,6 +198,103 @@ async def test_loopback_address_is_announced_only_on_the_loopback_interface(
             ask = partial(asker.get_service_info, lan.SERVICE_TYPE, label(alice), 300)
             assert await trio.to_thread.run_sync(ask) is None
     assert f"others cannot dial {address}; listen at [::]:7001" in caplog.text
+
+
+# ------------------------------------------------------------------ the repeated search
+
+
+@pytest.fixture
+def frequent_searches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lan, "CHECK_S", 0.1)
+    monkeypatch.setattr(lan, "SEARCH_S", 0.3)
+
+
+def send_names(sender: Zeroconf, announcements: list[ServiceInfo]) -> None:
+    """Send names without addresses, which is all that a cache has after two minutes."""
+    response = DNSOutgoing(0x8400)  # an authoritative answer
+    for info in announcements:
+        response.add_answer_at_time(info.dns_pointer(override_ttl=60), 0)
+    sender.send(response)
+
+
+@pytest.mark.long
+@needs_multicast
+@real_time
+@pytest.mark.parametrize("is_announced", [True, False], ids=["cached", "only named"])
+async def test_repeated_search_offers_an_unchanged_address_again(
+    is_announced: bool,
+    frequent_searches: None,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    ours = own_network()
+    info = lan.announcement(gb.Keypair.generate().peer_id, lan.network_label(ours), "127.0.0.1:9")
+    caplog.set_level("INFO", "gossipbook.lan")
+    async with (
+        opened(ours, 1, gb.MemoryNetwork()) as alice,
+        lan.announce_and_find(alice, ours, interfaces=LOOPBACK),
+    ):
+        with Zeroconf(interfaces=LOOPBACK) as neighbour:
+            if is_announced:
+                neighbour.send(neighbour.generate_service_broadcast(info, None))
+            else:
+                send_names(neighbour, [info])
+                neighbour.registry.async_add(info)  # it answers, but announces nothing
+            await until(lambda: caplog.text.count("(127.0.0.1:9)") >= 5, "it is found repeatedly")
+
+
+@pytest.mark.long
+@needs_multicast
+@real_time
+async def test_vanished_peers_delay_neither_discovery_nor_the_stop(
+    frequent_searches: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waiting: list[str] = []
+    timed_out: list[str] = []
+
+    class Watched(ServiceInfo):
+        async def async_request(self, *arguments: Any) -> bool:
+            waiting.append(self.name)
+            try:
+                if not (is_answered := await super().async_request(*arguments)):
+                    timed_out.append(self.name)
+                return is_answered
+            finally:
+                waiting.remove(self.name)
+
+    monkeypatch.setattr(lan, "ServiceInfo", Watched)
+    monkeypatch.setattr(lan, "ANSWER_MS", 90_000)
+    monkeypatch.setattr(lan, "MAX_REQUESTS", 4)
+    network, ours = gb.MemoryNetwork(), own_network()
+    vanished = [lan.announcement(keypair(n).peer_id, NETWORK, "127.0.0.1:9") for n in range(1, 7)]
+    async with (
+        opened(ours, 1, network) as alice,
+        opened(ours, 2, network) as bob,
+        lan.announce_and_find(alice, ours, interfaces=LOOPBACK),
+    ):
+        with Zeroconf(interfaces=LOOPBACK) as neighbour:
+            send_names(neighbour, vanished)
+            await until(lambda: len(waiting) >= 4, "Alice asks for several names at once")
+            info = lan.announcement(bob.peer_id, lan.network_label(ours), "127.0.0.1:7002")
+            neighbour.send(neighbour.generate_service_broadcast(info, None))
+            await until(lambda: alice.peers() == [bob.peer_id], "Alice has found Bob")
+            assert len(waiting) <= 4
+    assert waiting == timed_out == []
+
+
+@pytest.mark.trio
+async def test_search_is_repeated_only_while_the_peer_is_cut_off(
+    autojump_clock: object, reporters: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    network, searches = gb.MemoryNetwork(), list[None]()
+    discovery = SimpleNamespace(search_again=lambda: searches.append(None), close=lambda: None)
+    monkeypatch.setattr(lan, "_Discovery", lambda *_: discovery)
+    async with opened(GENESIS, 1, network) as alice, lan.announce_and_find(alice, GENESIS):
+        await trio.sleep(50)
+        assert len(searches) == 2
+        async with opened(GENESIS, 2, network):
+            alice.join("127.0.0.1:7002")
+            await trio.sleep(20)
+            assert len(searches) == 2
 
 
 # ------------------------------------------------------------------ changing addresses
