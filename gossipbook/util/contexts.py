@@ -1,4 +1,6 @@
-"""The async context managers of the public API: single use, and a plain ``KeyboardInterrupt``.
+"""The async context managers of the public API: single use, and which exception leaves them.
+
+The exception of a block propagates as it is, and no cancellation replaces it (``HeldError``).
 
 Ctrl-C can strike between any two lines, such as after a task has started and before the ``try``
 that stops it. So entering and leaving are protected from it: trio then raises it at the next
@@ -6,9 +8,9 @@ that stops it. So entering and leaving are protected from it: trio then raises i
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from functools import wraps
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, Self, TypeVar
 
 import trio
 
@@ -19,14 +21,17 @@ T = TypeVar("T")
 
 
 def single_use_context(
-    function: Callable[P, AsyncIterator[T]],
+    function: Callable[P, AsyncIterator[T]], *, around_exit: Callable[..., Any] = nullcontext
 ) -> Callable[P, AbstractAsyncContextManager[T]]:
-    """Decorate like ``asynccontextmanager``, whose second entry raises a bare AttributeError."""
+    """Decorate like ``asynccontextmanager``, whose second entry raises a bare AttributeError.
+
+    ``around_exit`` gets the block's exception, and returns a context in which the block is left.
+    """
     create = asynccontextmanager(function)
 
     @wraps(function)
     def wrapper(*arguments: P.args, **options: P.kwargs) -> AbstractAsyncContextManager[T]:
-        return _SingleUse(create(*arguments, **options))
+        return _SingleUse(create(*arguments, **options), around_exit)
 
     return wrapper
 
@@ -36,21 +41,61 @@ async def background_tasks() -> AsyncIterator[trio.Nursery]:
     """Open a nursery whose tasks are cancelled when the block ends. An exception of the block
     propagates as it is, not in a group.
     """
-    failure: BaseException | None = None
     with plain_interrupt():
-        async with trio.open_nursery() as nursery:
+        async with HeldError() as held, trio.open_nursery() as nursery:
             try:
                 yield nursery
             except BaseException as error:
-                failure = error
+                held.error = error
             nursery.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
+
+
+class HeldError:
+    """Carries a block's exception past the contexts inside this one, whose nurseries would wrap it
+    in a group. Catch it, and assign it to ``error``: it is raised once they have closed.
+
+    If closing fails, that failure is raised instead. If closing is only cancelled, the error
+    prevails: trio repeats a cancellation at the next checkpoint, but nothing repeats an error.
+    """
+
+    error: BaseException | None = None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _: object, raised: BaseException | None, __: object) -> None:
+        if self.error is None:
+            return
+        if raised is None or (not is_error(raised) and is_error(self.error)):
+            context = self.error.__context__
+            try:
+                raise self.error
+            finally:
+                self.error.__context__ = context  # `raise` has set it to the cancellation
+
+    def drop_cancellation(self) -> None:
+        """Forget a cancellation whose scope has been left, so that nothing would catch it."""
+        if isinstance(self.error, BaseExceptionGroup):
+            _, self.error = self.error.split(trio.Cancelled)
+        elif isinstance(self.error, trio.Cancelled):
+            self.error = None
+
+
+def is_error(
+    exception: BaseException | None, cancellation: type[BaseException] = trio.Cancelled
+) -> bool:
+    """Return whether an exception prevails over a cancellation. All do, except those that only
+    unwind a task or a generator.
+    """
+    if isinstance(exception, BaseExceptionGroup):
+        return any(is_error(inner, cancellation) for inner in exception.exceptions)
+    return exception is not None and not isinstance(exception, (cancellation, GeneratorExit))
 
 
 class _SingleUse(AbstractAsyncContextManager[T]):
-    def __init__(self, context: Any) -> None:
+    def __init__(self, context: Any, around_exit: Callable[..., Any]) -> None:
         self._context = context
+        self._around_exit = around_exit
         self._is_used = False
 
     def __call__(self, function: Any) -> Any:
@@ -69,8 +114,9 @@ class _SingleUse(AbstractAsyncContextManager[T]):
 
     @trio.lowlevel.enable_ki_protection
     async def __aexit__(self, *error: Any) -> bool:
-        with plain_interrupt():  # the block's own exception is not raised in here
+        with plain_interrupt(), self._around_exit(error[1]):  # the block's exception bypasses both
             return bool(await self._context.__aexit__(*error))
+        return False  # `around_exit` has suppressed an exception of the closing
 
 
 # Python shows this name in its errors for ``async for``, ``await`` and a missing attribute. Methods

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 import trio
 
-from gossipbook.util.contexts import plain_interrupt
+from gossipbook.util.contexts import is_error, plain_interrupt
 
 T = TypeVar("T")
 
@@ -66,7 +66,7 @@ class _Holder(Generic[T]):
 
     def record(self, error: BaseException) -> None:
         """Keep the exception to raise. A cancellation hides no other, since trio repeats it."""
-        if self.failure is None or not _is_cancellation(error):
+        if self.failure is None or is_error(error):
             self.failure = error
 
     def release(self) -> None:
@@ -87,9 +87,3 @@ class _Holder(Generic[T]):
         self._scope.shield = False
         if self.failure is not None:
             raise self.failure
-
-
-def _is_cancellation(error: BaseException) -> bool:
-    if isinstance(error, BaseExceptionGroup):
-        return all(map(_is_cancellation, error.exceptions))
-    return isinstance(error, trio.Cancelled)

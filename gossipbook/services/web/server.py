@@ -25,6 +25,7 @@ from gossipbook.services.web.connections import MAX_CONNECTIONS, Server
 from gossipbook.services.web.guard import Access, Guard
 from gossipbook.services.web.tokens import load_token, new_token
 from gossipbook.transport.address import HostPort
+from gossipbook.util.contexts import HeldError
 from gossipbook.util.descriptors import close_on_fork
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
@@ -72,8 +73,7 @@ async def serve(
     listeners = await trio.to_thread.run_sync(
         partial(listen, "the page", where, backlog=MAX_CONNECTIONS)
     )
-    failure: BaseException | None = None
-    async with BlockingPortal() as portal:
+    async with HeldError() as held, BlockingPortal() as portal:
         guard = partial(Guard, access=access, token=token)
         supervisor = Supervisor(listeners, partial(Api, peer, portal, token), guard)
         thread = threading.Thread(target=supervisor.run, name="gossipbook web", daemon=True)
@@ -81,16 +81,14 @@ async def serve(
         try:
             authority = str(bound_address(host, listeners)).replace("%", "%25")  # of a zone
             yield f"http://{authority}/#token={quote(token, safe='')}"
-        except BaseException as error:  # raised below, outside the portal, which would wrap it
-            failure = error
+        except BaseException as error:
+            held.error = error
         with trio.CancelScope(shield=True):
             supervisor.stop()
             await trio.to_thread.run_sync(thread.join)
             await portal.stop(cancel_remaining=True)
         for listener in listeners:
             listener.close()
-    if failure is not None:
-        raise failure
 
 
 class Supervisor:
