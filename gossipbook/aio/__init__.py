@@ -10,7 +10,7 @@ portal opens and closes peers in that thread, and forwards calls and their resul
 
 This module has the public functions and classes. The others, in reading order::
 
-    opening and closing   _threads.py, _supervisor.py, _contexts.py
+    opening and closing   _threads.py, _supervisor.py
     calls, subscriptions  _calls.py, _feed.py
 """
 
@@ -27,7 +27,6 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, ove
 
 import trio
 
-from gossipbook.aio._contexts import _asyncio_context, _keeping
 from gossipbook.errors import PeerClosed, UsageError
 from gossipbook.folder import opening as in_folder
 from gossipbook.market_data.aggregate import Aggregate
@@ -36,6 +35,7 @@ from gossipbook.peer.open_peers import open_peers as open_trio_peers
 from gossipbook.peer.opening import open_peer as open_trio_peer
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
 from gossipbook.transport.moving import on_move
+from gossipbook.util.contexts import single_use_context
 
 try:
     import anyio.from_thread
@@ -96,8 +96,8 @@ def open_peer(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[Pe
     until the peer has opened or closed. Raises everything that ``gossipbook.open_peer`` raises, and
     UsageError if asyncio is not running.
 
-    If the block has raised an exception, a cancellation during closing does not replace it. That
-    cancellation arrives at the task's next ``await``.
+    As in any clean-up under asyncio, a cancellation that arrives while the peer closes replaces the
+    block's own exception. To handle that exception in every case, catch it inside the block.
 
     If one of the peer's internal tasks fails, the peer closes and logs the cause. Pending calls and
     subscriptions, and all later calls in the ``async with`` block, raise the cause in an
@@ -133,7 +133,7 @@ def open_folder(*arguments: Any, **options: Any) -> AbstractAsyncContextManager[
     return _open_with(in_folder.open_folder, arguments, options)
 
 
-@_asyncio_context
+@single_use_context
 async def _open_with(
     opener: Callable[..., AbstractAsyncContextManager[on_trio.Peer]],
     arguments: tuple[Any, ...],
@@ -148,7 +148,7 @@ async def _open_with(
 
 
 @_arguments_of(open_trio_peers)
-@_asyncio_context
+@single_use_context
 async def open_peers(*arguments: Any, **options: Any) -> AsyncIterator[list[Peer]]:
     """Run linked test peers from asyncio, with the same arguments as ``gossipbook.open_peers``::
 
@@ -428,10 +428,9 @@ class Subscription(Generic[T]):
         self._is_in_use = True
         return self
 
-    async def __aexit__(self, *error: Any) -> None:
+    async def __aexit__(self, *_: object) -> None:
         if not sys.is_finalizing() and os.getpid() == self._peer._process_id:
-            with _keeping(error[1] if error else None):
-                await self._peer._call_unsupervised(self._feed.end)
+            await self._peer._call_unsupervised(self._feed.end)
 
     def __del__(self) -> None:
         if not sys.is_finalizing():

@@ -8,7 +8,7 @@ that stops it. So entering and leaving are protected from it: trio then raises i
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import wraps
 from typing import Any, ParamSpec, Self, TypeVar
 
@@ -21,17 +21,14 @@ T = TypeVar("T")
 
 
 def single_use_context(
-    function: Callable[P, AsyncIterator[T]], *, around_exit: Callable[..., Any] = nullcontext
+    function: Callable[P, AsyncIterator[T]],
 ) -> Callable[P, AbstractAsyncContextManager[T]]:
-    """Decorate like ``asynccontextmanager``, whose second entry raises a bare AttributeError.
-
-    ``around_exit`` gets the block's exception, and returns a context in which the block is left.
-    """
+    """Decorate like ``asynccontextmanager``, whose second entry raises a bare AttributeError."""
     create = asynccontextmanager(function)
 
     @wraps(function)
     def wrapper(*arguments: P.args, **options: P.kwargs) -> AbstractAsyncContextManager[T]:
-        return _SingleUse(create(*arguments, **options), around_exit)
+        return _SingleUse(create(*arguments, **options))
 
     return wrapper
 
@@ -81,21 +78,18 @@ class HeldError:
             self.error = None
 
 
-def is_error(
-    exception: BaseException | None, cancellation: type[BaseException] = trio.Cancelled
-) -> bool:
+def is_error(exception: BaseException | None) -> bool:
     """Return whether an exception prevails over a cancellation. All do, except those that only
     unwind a task or a generator.
     """
     if isinstance(exception, BaseExceptionGroup):
-        return any(is_error(inner, cancellation) for inner in exception.exceptions)
-    return exception is not None and not isinstance(exception, (cancellation, GeneratorExit))
+        return any(map(is_error, exception.exceptions))
+    return exception is not None and not isinstance(exception, trio.Cancelled | GeneratorExit)
 
 
 class _SingleUse(AbstractAsyncContextManager[T]):
-    def __init__(self, context: Any, around_exit: Callable[..., Any]) -> None:
+    def __init__(self, context: Any) -> None:
         self._context = context
-        self._around_exit = around_exit
         self._is_used = False
 
     def __call__(self, function: Any) -> Any:
@@ -114,9 +108,8 @@ class _SingleUse(AbstractAsyncContextManager[T]):
 
     @trio.lowlevel.enable_ki_protection
     async def __aexit__(self, *error: Any) -> bool:
-        with plain_interrupt(), self._around_exit(error[1]):  # the block's exception bypasses both
+        with plain_interrupt():  # the block's own exception is not raised in here
             return bool(await self._context.__aexit__(*error))
-        return False  # `around_exit` has suppressed an exception of the closing
 
 
 # Python shows this name in its errors for ``async for``, ``await`` and a missing attribute. Methods

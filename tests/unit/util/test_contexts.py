@@ -133,7 +133,7 @@ async def test_error_leaves_a_cancelled_block(name, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", OF_BOTH_APIS)
-def test_asyncio_raises_the_error_and_then_the_cancellation(name, tmp_path):
+def test_error_leaves_a_block_that_asyncio_has_cancelled(name, tmp_path):
     aio = import_aio()
 
     async def main():
@@ -143,31 +143,26 @@ def test_asyncio_raises_the_error_and_then_the_cancellation(name, tmp_path):
                 with pytest.raises(BaseException) as caught:
                     async with OF_BOTH_APIS[name](aio, founder, tmp_path / "own"):
                         task.cancel()
-                        raise error
+                        try:
+                            await asyncio.sleep(5)
+                        finally:
+                            raise error
                 assert caught.value is error
-                with pytest.raises(asyncio.CancelledError):
-                    await asyncio.sleep(5)
                 assert task.uncancel() == 0
 
     asyncio.run(main())
 
 
 @pytest.mark.long
-def test_asyncio_timeout_that_an_error_has_left_cancels_nothing():
+def test_asyncio_cancellation_of_a_closing_peer_arrives_once():
     aio = import_aio()
-    import anyio
 
     async def main():
-        with pytest.raises(KeyError):
-            async with asyncio.timeout(None) as timeout, aio.open_peers(GENESIS, 1):
-                timeout.reschedule(0)
+        with pytest.raises(asyncio.CancelledError):
+            async with aio.open_peers(GENESIS, 1):
+                asyncio.current_task().cancel()
                 raise KeyError
-        async with aio.open_peers(GENESIS, 1) as (peer,):
-            with pytest.raises(KeyError), anyio.CancelScope() as scope:
-                async with peer.events():
-                    scope.cancel()
-                    raise KeyError
-        assert timeout.expired() and not asyncio.current_task().cancelling()
+        await asyncio.sleep(0.01)  # the program's own clean-up
 
     asyncio.run(main())
 
