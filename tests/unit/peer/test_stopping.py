@@ -119,14 +119,21 @@ async def test_cancel_orders_does_not_wait_for_the_backpressure_on_queued_orders
                 assert len(await peer.cancel_orders()) == 2
 
 
-@pytest.mark.parametrize(("is_cancelled", "stored_count"), [(False, 1), (True, 0)])
+class UsersStore(gb.MemoryStore):
+    """It might write through a task of its own."""
+
+
+@pytest.mark.parametrize(
+    ("new_store", "is_cancelled", "stored_count"),
+    [(gb.MemoryStore, False, 1), (gb.MemoryStore, True, 0), (UsersStore, False, 0)],
+)
 @virtual_time
-async def test_interrupted_peer_stores_what_it_has_shown_unless_cancelled(
-    is_cancelled, stored_count
+async def test_interrupted_peer_stores_what_it_has_shown_unless_that_could_hang(
+    new_store, is_cancelled, stored_count
 ):
     """A cancellation also ends the tasks of a user's store, so a write could hang."""
     genesis = gb.Genesis("shop", [gb.Market("TEA")])
-    network, store = gb.MemoryNetwork(), gb.MemoryStore()
+    network, store = gb.MemoryNetwork(), new_store()
     options = {"transport": network.transport(), "bootstrap": ["ann"], "store": store}
     async with gb.open_peer(
         genesis, gb.Keypair.generate(), transport=network.transport("ann")
