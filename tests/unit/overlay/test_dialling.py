@@ -79,13 +79,19 @@ def test_lasting_newcomer_is_introduced_once_to_older_links_that_it_may_be_unabl
 
 
 @pytest.mark.parametrize(
-    ("dialled", "asks"), [([True], True), ([True, False], False), ([True] * 4, False)]
+    ("dialled", "dead", "asks"),
+    [
+        ([True], [9], True),
+        ([True], [], False),
+        ([True, False], [9], False),
+        ([True] * 4, [9], False),
+    ],
 )
-def test_only_a_peer_with_few_links_that_nobody_dials_asks_for_addresses(dialled, asks):
+def test_only_a_peer_with_few_links_that_nobody_dials_asks_for_addresses(dialled, dead, asks):
     peer = Peer()
     for link, is_dialled in enumerate(dialled, start=1):
         peer.link(link, link + 1, b"peer%d" % link, dialled=is_dialled)
-    outputs = []
+    outputs = peer.receive(1, dead_addresses(dead))
     for _ in range(15):
         peer.now_us += 1_000_000
         for link in peer.protocol.links:
