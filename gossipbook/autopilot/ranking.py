@@ -36,6 +36,7 @@ from gossipbook.autopilot.policy import GRACE_US
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
 from gossipbook.identity import PeerId
+from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.sync.past_witnesses import PastWitnesses
@@ -129,12 +130,15 @@ class Ranking(Component):
         if paused_us + self._outbox.clock.jump_us > GRACE_US:
             self._woke_us = self._outbox.now_us
             self._scopes_before_sleep = self._own_scopes()
-            self._linked_through_sleep = set(self._peering.by_peer)
+            self._linked_through_sleep = {
+                key for key, link in self._peering.by_peer.items() if link.has(Capability.VOLUNTEER)
+            }
             self._own = _Tenure(since_us=self._outbox.now_us + WAKING_US)
 
     def _own_scopes(self) -> set[str]:
         """Return the scopes in which this peer can be dialled. It may wake at another place, so
-        earlier dials count only if a link outlasts the sleep. That link's peer counts them too.
+        earlier dials count only if a link to a volunteer outlasts the sleep. That volunteer counts
+        them too, so the two agree, even if they have moved together and are both wrong.
         """
         if not self._linked_through_sleep:
             return self._own.dialled_from
@@ -183,7 +187,7 @@ class Ranking(Component):
                 self._outbox.put(Dial(address, key))
 
     def _on_link_lost(self, link: Link) -> None:
-        if link.heard_us <= self._woke_us:
+        if link.trips.answered_sent_us < self._woke_us:
             self._linked_through_sleep.discard(link.peer_id)
         if link.peer_id not in self._peering.by_peer:
             lost_us = link.heard_us if link.is_stale else self._outbox.now_us
