@@ -14,7 +14,7 @@ from gossipbook.framework.interface import PUBLIC
 
 pytestmark = [virtual_time, pytest.mark.long]
 
-LAPTOP, SERVER = 0, 1
+LAPTOP, SERVER, BOT = 0, 1, 2
 
 
 async def nap(cluster, index, seconds=30, **options):
@@ -144,6 +144,25 @@ async def test_peer_that_wakes_without_its_links_does_not_count_itself_dialable(
         await nap(cluster, LAPTOP)
         await trio.sleep(20)
         assert not laptop.running.autopilot.ranking.is_dialable(laptop.peer_id)
+
+
+async def test_laptop_that_wakes_behind_a_router_yields_although_its_bot_is_still_linked():
+    async with pair_with_a_reseated_founder() as cluster:
+        cluster._options["autopilot"] = False
+        await cluster.join()
+        cluster._options["autopilot"] = True
+        await trio.sleep(30)
+        for index in LAPTOP, BOT:
+            cluster.sleep(index)
+        await trio.sleep(30)
+        await cluster.leave(SERVER)
+        for index in LAPTOP, BOT:
+            cluster.set_dialable(index, False)
+            cluster.wake(index)
+        await trio.sleep(60)
+        await cluster.restart(SERVER)
+        await trio.sleep(30)
+        assert await settled_seats(cluster) == [SERVER]
 
 
 def itself_last(ranking, keys):
