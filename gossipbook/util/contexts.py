@@ -1,6 +1,7 @@
 """The async context managers of the public API: single use, and which exception leaves them.
 
-The exception of a block propagates as it is, and no cancellation replaces it (``HeldError``).
+The exception of a block propagates as it is, and no cancellation of trio replaces it
+(``HeldError``).
 
 Ctrl-C can strike between any two lines, such as after a task has started and before the ``try``
 that stops it. So entering and leaving are protected from it: trio then raises it at the next

@@ -8,7 +8,7 @@ from support.endings import ENDINGS, ended_by
 from support.repetition import repeated
 from support.scenario import GENESIS, limit
 from support.trio_peers import at_address, keypair, raw_connection, until
-from support.virtual_time import virtual_time
+from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.peer.driver import DEPARTURE_S
@@ -149,3 +149,18 @@ async def test_interrupted_peer_stores_what_it_has_shown_unless_that_could_hang(
                 scope.cancel()
                 await trio.sleep_forever()
     assert len(store) == stored_count
+
+
+@pytest.mark.long
+@real_time
+async def test_interrupted_member_of_a_folder_stores_what_it_has_shown(tmp_path):
+    async with gb.start_market(tmp_path / "ann", gb.Market("TEA"), listen="127.0.0.1:0") as ann:
+        with suppress(KeyboardInterrupt):
+            async with gb.join_market(ann.invite(), tmp_path / "bob") as bob:
+                await trio.sleep(0.5)
+                receipt = await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+                while bob.order(receipt.order_id) is None:
+                    await trio.sleep(0.005)
+                raise KeyboardInterrupt
+    async with gb.open_folder(tmp_path / "bob") as bob:
+        assert bob.order(receipt.order_id)
