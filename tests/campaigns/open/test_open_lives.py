@@ -26,6 +26,7 @@ LATER_FAULTS = {
     1200: "two peers lose their stores in turn, and the first has seen the other only briefly",
     1295: "repeated requests for the many logs of one seal fill a narrow line",
     94723494375: "a laptop's only contacts are too busy to send it any address",
+    94723494437: "a peer moves to a past visitor's address, which nobody then passes on",
 }
 
 
