@@ -142,8 +142,8 @@ class Bot:
 async def run_market(
     folder: Path, random: Random, *, minutes: int, pause_s: float
 ) -> tuple[list[gb.Peer], dict[str, Bot]]:
-    """Trade about every ``pause_s`` seconds for ``minutes``, then shut down gracefully. Return the
-    peers, which are closed but readable, and the bots.
+    """Trade about every ``pause_s`` seconds for at least ``minutes``, then shut down gracefully.
+    Return the peers, which are closed but readable, and the bots.
     """
     network = gb.MemoryNetwork(seed=random.getrandbits(32), link=gb.Link(latency=(0.005, 0.03)))
     programs: dict[str, Program] = {
@@ -172,10 +172,13 @@ async def run_market(
         async with trio.open_nursery() as nursery:
             for bot in bots.values():
                 nursery.start_soon(bot.run)
-            with trio.move_on_after(minutes * 60):
-                async with trio.open_nursery() as customers:
-                    for peer in peers:
-                        customers.start_soon(buy_and_sell, peer, random, pause_s)
+            async with trio.open_nursery() as customers:
+                for peer in peers:
+                    customers.start_soon(buy_and_sell, peer, random, pause_s)
+                await trio.sleep(minutes * 60)
+                with trio.fail_after(minutes * 60):
+                    await wait_for_arbitrage(peers[0])
+                customers.cancel_scope.cancel()
             for bot in bots.values():
                 bot.is_safe = True
             for name in ("arbitrage", "maker", "recorder"):
@@ -188,6 +191,13 @@ async def run_market(
                 await gb.wait_until_equal(peers)
             nursery.cancel_scope.cancel()
     return peers, bots
+
+
+async def wait_for_arbitrage(peer: gb.Peer) -> None:
+    """An opportunity can take hours: the books must cross while the maker and the bot both run."""
+    author = KEYS["arbitrage"].peer_id
+    while not any(peer.position(market, author, final=True).bought for market in SYMBOLS):
+        await trio.sleep(10)
 
 
 async def buy_and_sell(customer: gb.Peer, random: Random, pause_s: float) -> None:
