@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkstemp
 
 try:
     import fcntl
@@ -22,6 +22,8 @@ CANNOT_SYNC = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EBADF)
 """Errors that mean that directory sync is unsupported, not that the disk has failed. Windows cannot
 open any directory, and some network and FUSE file systems cannot sync one.
 """
+
+DRAFT_PREFIX = ".gossipbook-draft-"
 
 _scratch_folders: set[Path] = set()
 
@@ -59,6 +61,44 @@ def sync_folder(folder: str | os.PathLike[str]) -> None:
             raise
     finally:
         os.close(descriptor)
+
+
+def rename_to_new_name(source: str | os.PathLike[str], target: str | os.PathLike[str]) -> None:
+    """Rename a file durably. Raises FileExistsError if the name is taken, and other OSErrors."""
+    _require_free(target)
+    os.rename(source, target)
+    sync_folder(os.path.dirname(os.path.abspath(target)))
+
+
+def create_private_file(path: str | os.PathLike[str], text: str) -> None:
+    """Create a durable file that only its owner may read. It appears whole or not at all, but a
+    kill may leave a draft, whose name begins with ``DRAFT_PREFIX``. Raises FileExistsError if the
+    name is taken, and other OSErrors.
+    """
+    _require_free(path)
+    folder = os.path.dirname(os.path.realpath(os.fsdecode(path)))
+    descriptor, draft = mkstemp(prefix=DRAFT_PREFIX, dir=folder)
+    try:
+        with os.fdopen(descriptor, "w") as file:
+            file.write(text)
+            file.flush()
+            sync_descriptor(file.fileno())
+        try:
+            os.link(draft, path)  # unlike a rename, it never replaces another process's file
+        except OSError:  # some file systems have no hard links
+            rename_to_new_name(draft, path)
+    finally:
+        Path(draft).unlink(missing_ok=True)
+    try:
+        sync_folder(folder)
+    except OSError:
+        os.unlink(path)
+        raise
+
+
+def _require_free(path: str | os.PathLike[str]) -> None:
+    if os.path.lexists(path):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fsdecode(path))
 
 
 @contextmanager

@@ -4,6 +4,7 @@ import copy
 import errno
 import os
 import pickle
+import sys
 
 import pytest
 from hypothesis import given, settings
@@ -133,6 +134,23 @@ def test_save_syncs_key_file_and_directory(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     Keypair.generate().save(tmp_path / "peer.key")
     assert synced == [(tmp_path / "peer.key").stat().st_ino, tmp_path.stat().st_ino]
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_key_file_is_whole_or_absent_at_every_step_of_saving(tmp_path, monkeypatch, has_links):
+    def refuse(*_):
+        raise OSError(errno.EPERM, "Operation not permitted")
+
+    if not has_links:
+        monkeypatch.setattr(os, "link", refuse)
+    path, contents, profiler = tmp_path / "peer.key", set(), sys.getprofile()
+    sys.setprofile(lambda *_: contents.add(path.read_text() if path.exists() else None))
+    try:
+        keypair = Keypair.load_or_create(path)
+    finally:
+        sys.setprofile(profiler)
+    assert contents == {None, path.read_text()} and list(tmp_path.iterdir()) == [path]
+    assert Keypair.load(path).peer_id == keypair.peer_id
 
 
 def test_failed_sync_leaves_no_key_file(tmp_path, monkeypatch):
