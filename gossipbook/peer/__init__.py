@@ -14,6 +14,6 @@ Modules, in reading order::
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py
-    keys without their stores   reused_keys.py
+    keys and their stores       key_file.py, reused_keys.py
     stores of older releases    legacy_stores.py
 """

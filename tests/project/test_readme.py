@@ -27,7 +27,7 @@ def test_first_program_prints_the_output_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_app_trades_once_despite_a_restart_and_a_lost_store(
+def test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     commands = re.findall(r"(?m)^    \w+\$ python app.py (.*)", with_free_ports(README))
@@ -47,8 +47,20 @@ def test_app_trades_once_despite_a_restart_and_a_lost_store(
                 time.sleep(0.05)
             terminals.interrupt_all()
 
+    def kill_ann_beside_a_newcomer() -> None:
+        ann = commands[0].split()
+        # The newcomer only reads, and takes Bob's address, so that Ann stores it.
+        (tmp_path / "reader.py").write_text(re.sub(r".*peer\.submit.*\n", "", APP))
+        with Terminals(tmp_path, "reader.py") as others, Terminals(tmp_path, "app.py") as terminals:
+            others.start("cat", *commands[1].split()[1:])
+            for run_s in (4, 0.5, 3):
+                terminals.start(*ann)
+                time.sleep(run_s)
+                terminals.kill("ann")
+
     run_both()
     lose_store(tmp_path, "ann")
+    kill_ann_beside_a_newcomer()
     run_both()
     assert "Traceback" not in capfd.readouterr().err
     for name in expected:

@@ -1,0 +1,61 @@
+"""A key that ``open_peer`` is given by its path. Key and store are created together::
+
+    KEY.unused is saved --> the store records that it has all votes of the key --> it becomes KEY
+
+Nothing is signed before the last step. So a start that stops anywhere can be repeated, and a key
+file beside an empty store shows that the store was lost. CometBFT pairs a validator's key with its
+signing state for the same reason.
+"""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+from gossipbook.errors import UsageError
+from gossipbook.genesis import Genesis
+from gossipbook.identity import Keypair
+from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.replica.stored import StoredState, Write
+from gossipbook.storage.interface import OpenStore
+from gossipbook.util.disk import rename_to_new_name
+
+
+class KeyFile:
+    """Loads the key at a path, or begins a new one. Raises UsageError."""
+
+    def __init__(self, path: str | os.PathLike[str], genesis: Genesis) -> None:
+        self._name = os.fspath(path)
+        self._path = Path(path).absolute()
+        self._unused = Path(f"{self._path}.unused")
+        admits_new_keys = genesis.members is None or bool(genesis.witnesses)
+        self._is_new = admits_new_keys and not os.path.lexists(self._path)
+        self.keypair = Keypair.load_or_create(self._unused) if self._is_new else Keypair.load(path)
+
+    async def pair_with(self, store: OpenStore) -> StoredState:
+        """Take a new key through the last two steps. Return the content of the store. Raises
+        StoreError and UsageError.
+        """
+        if not self._is_new:
+            return store.stored
+        await store.write(Write(votes_from=1))
+        try:
+            rename_to_new_name(self._unused, self._path)
+        except OSError as error:
+            raise UsageError(f"cannot write the key file {self._name!r}: {error}") from error
+        return replace(store.stored, votes_from=1)
+
+    def first_start_advice(self, protocol: GossipProtocol) -> str | None:
+        """Return what a witness must pass instead, if this start may be its first. Its key is older
+        than the genesis, and so than its store. Witnesses that all recover would never vote.
+        """
+        replica = protocol.replica
+        has_history = replica.sealed.number > replica.genesis.first_seal
+        is_recovering = protocol.first_state.has_network_run and protocol.vote_record.is_recovering
+        if has_history or not is_recovering:
+            return None
+        return (
+            f"the witness's key {self._name!r} is older than its store, so this peer takes that "
+            "store for lost, and votes only once it has recovered from the others. If the key has "
+            f"never run in this network, pass Keypair.load({self._name!r}) instead of the path "
+            "until the first trade is final"
+        )

@@ -1,0 +1,75 @@
+"""The recovery mark: a store's own record that it was found lost, and how far it has recovered.
+
+Every store keeps ``votes_from``, including those that users have written, and a lost store has no
+votes to record there. So the mark takes the values just below ``NEVER``::
+
+    votes_from                          meaning
+    a seal number                       the store has all votes from that seal on
+    NEVER - 3 * 2**32                   CONFIRMED
+    NEVER - 2 * 2**32 + milliseconds    SETTLING, for so long
+    NEVER - 1 * 2**32 + milliseconds    SEARCHING, for so long
+    NEVER                               the store has no record
+    above NEVER                         a last word (continuation/last_word.py)
+
+``signing/store_recovery.py`` moves a store through the stages.
+"""
+
+from dataclasses import dataclass
+from enum import Enum
+
+from gossipbook.replica.stored import NEVER
+
+_VALUES_PER_STAGE = 1 << 32
+
+
+class Stage(Enum):
+    """How far a lost store has recovered. In each stage, its votes are unknown."""
+
+    SEARCHING = 1
+    """It waits for a peer that can confirm its log, or for entries of that log."""
+
+    SETTLING = 2
+    """It holds all that its links have reported, and gives further peers a moment to object."""
+
+    CONFIRMED = 3
+    """Its log is confirmed, so it is no longer lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryMark:
+    """A stage, and the time that all runs together have waited in it."""
+
+    stage: Stage
+    waited_us: int = 0
+
+    @classmethod
+    def decode(cls, votes_from: int) -> "RecoveryMark | None":
+        """Return the mark that a stored value stands for, if any."""
+        for stage in Stage:
+            waited_ms = votes_from - cls(stage).encode()
+            if 0 <= waited_ms < _VALUES_PER_STAGE:
+                return cls(stage, waited_ms * 1_000)
+        return None
+
+    def encode(self) -> int:
+        waited_ms = min(self.waited_us // 1_000, _VALUES_PER_STAGE - 1)
+        return NEVER - self.stage.value * _VALUES_PER_STAGE + waited_ms
+
+
+JUST_LOST = RecoveryMark(Stage.SEARCHING)
+CONFIRMED = RecoveryMark(Stage.CONFIRMED)
+
+
+def is_marked_lost(votes_from: int) -> bool:
+    """Return whether the store was found lost, and its log has not been confirmed since."""
+    return RecoveryMark.decode(votes_from) not in (None, CONFIRMED)
+
+
+def ends_recovery(*, before: int, after: int) -> bool:
+    """Return whether this change of ``votes_from`` shows that the log has been confirmed."""
+    return is_marked_lost(before) and after < NEVER and not is_marked_lost(after)
+
+
+def without_mark(votes_from: int) -> int:
+    """Return what a stored value says about the votes alone."""
+    return votes_from if RecoveryMark.decode(votes_from) is None else NEVER

@@ -1,0 +1,154 @@
+"""Store recovery: a store that was found lost stays so until its log is confirmed, and no longer.
+
+A recovering store soon holds addresses and entries, and would look intact to the next start. So its
+first write is a mark (``replica/recovery_mark.py``), which then follows the double-sign check::
+
+    event                                                           stage
+    the store is found lost, or lacks own entries that arrive       SEARCHING, from zero
+    no link claims more, and no peer that knows the key is awaited  SETTLING, from zero
+    the key may sign, or can never sign again                       CONFIRMED
+
+The mark also counts the time waited, so that a series of short runs comes to an end
+(``earlier_runs.py``). A mark that a kill has kept from the store only makes the next wait longer.
+
+A start that does not treat the store as lost, as without ``rejoin``, makes a weaker check. It
+leaves the mark until it signs an entry, or records from which seal it votes.
+"""
+
+from gossipbook.framework.component import Component, Context
+from gossipbook.framework.write_queue import WriteQueue
+from gossipbook.replica.recovery_mark import (
+    CONFIRMED,
+    JUST_LOST,
+    RecoveryMark,
+    Stage,
+    is_marked_lost,
+)
+from gossipbook.replica.stored import StoredState
+from gossipbook.signing.earlier_runs import SETTLED_US, EarlierRuns
+from gossipbook.signing.guard import SigningGuard
+from gossipbook.signing.head_check import CheckPhase, HeadCheck
+from gossipbook.signing.redial_wait import RedialPhase, RedialWait
+from gossipbook.signing.vote_record import VoteRecord
+
+MIN_SAVE_INTERVAL_US = 100_000
+"""The interval between the first writes of the time waited. It then grows to a quarter of this
+run's wait, so that a kill loses little of a run of any length, and a long wait needs few writes.
+"""
+
+
+class StoreRecovery(Component):
+    """Keeps the mark of a lost store up to date."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        write_queue: WriteQueue,
+        record: VoteRecord,
+        guard: SigningGuard,
+        head_check: HeadCheck,
+        redial_wait: RedialWait,
+        stored: StoredState,
+        is_store_lost: bool,
+    ) -> None:
+        super().__init__(context)
+        self._write_queue = write_queue
+        self._record = record
+        self._guard = guard
+        self._head_check = head_check
+        self._redial_wait = redial_wait
+        self._was_lost = is_store_lost
+        self._is_suspect = stored.own_suspect
+        self._mark = EarlierRuns.of(stored).mark
+        self._counted_from_us: int | None = None
+        self._saved_us = 0
+        self._is_departing = False
+        self.is_unfinished = is_store_lost or is_marked_lost(stored.votes_from)
+        """Whether this component needs to hear of steps and signatures."""
+        self._outbox.add_timer("time waited", self._save_time)
+
+    def start(self) -> None:
+        """Mark a lost store. One that is only behind its watermark keeps its record of votes, since
+        the watermark shows the loss to the next start too.
+        """
+        if self._was_lost and (self._record.is_missing_from_store or self._is_suspect):
+            self._record.set_mark(self._mark)
+            self._write_queue.save()
+
+    def after_step(self) -> None:
+        if not self._was_lost:
+            return
+        if self._has_recovered():
+            self.finish()
+            return
+        if self._mark.stage is Stage.SEARCHING and self._is_settling():
+            self._begin(RecoveryMark(Stage.SETTLING))
+        if self._counted_from_us is None and self._is_waiting() and not self._is_departing:
+            self._counted_from_us = self._outbox.now_us
+            self._outbox.after("time waited", MIN_SAVE_INTERVAL_US)
+
+    def on_own_entries(self) -> None:
+        """Begin anew, because the store has lacked entries of our log. More may follow."""
+        if self._was_lost and not self._guard.is_key_shared:
+            self.is_unfinished = True
+            self._begin(JUST_LOST)
+            self._record.set_mark(JUST_LOST)
+
+    def finish(self) -> None:
+        """Record that the log is confirmed."""
+        self.is_unfinished = False
+        self._begin(CONFIRMED)
+        self._record.set_mark(CONFIRMED)
+        self._save()
+
+    def on_departure(self, *, saves: bool) -> None:
+        """Stop counting. The store of a peer that closes may take no further write."""
+        if saves:
+            self._save_time()
+        self._is_departing = True
+        self._outbox.reset("time waited", None)
+
+    def _has_recovered(self) -> bool:
+        if self._is_suspect and self._record.is_recovering:
+            return False  # otherwise ``alone`` could vouch for the votes in a witness's backup
+        return self._guard.is_granted or self._guard.has_ended
+
+    def _is_settling(self) -> bool:
+        if self._redial_wait.phase in (RedialPhase.UNASKED, RedialPhase.STRANGERS):
+            return False
+        is_unopposed = self._head_check.phase in (CheckPhase.GRACE, CheckPhase.PASSED)
+        return is_unopposed and self._guard.is_member
+
+    def _is_waiting(self) -> bool:
+        """Return whether the present time counts for the stage."""
+        if self._mark.stage is Stage.SEARCHING:
+            return self._redial_wait.phase is RedialPhase.STRANGERS
+        is_short = self._mark.waited_us < SETTLED_US
+        return self._mark.stage is Stage.SETTLING and is_short and self._is_settling()
+
+    def _begin(self, mark: RecoveryMark) -> None:
+        self._mark, self._counted_from_us = mark, None
+        self._outbox.reset("time waited", None)
+        if self._record.is_marked_lost:
+            self._record.set_mark(mark)
+
+    def _save_time(self) -> None:
+        if self._counted_from_us is None or not self._is_waiting():
+            self._counted_from_us = None
+            return
+        now_us = self._outbox.now_us
+        if self._mark.stage is Stage.SEARCHING:
+            waited_us = self._redial_wait.waited_us
+        else:
+            waited_us = self._mark.waited_us + now_us - max(self._saved_us, self._counted_from_us)
+        self._mark, self._saved_us = RecoveryMark(self._mark.stage, waited_us), now_us
+        if self._record.is_marked_lost:
+            self._record.set_mark(self._mark)
+            self._save()
+        interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
+        self._outbox.after("time waited", interval_us)
+
+    def _save(self) -> None:
+        if not (self._is_departing or self._write_queue.is_failing):
+            self._write_queue.save()
