@@ -74,3 +74,10 @@ async def test_all_stores_meet_in_the_next_network_and_trade(recorded, tmp_path)
             for peer in peers.values():
                 assert differences(recorded["alice"]["positions"], positions(peer)) == []
                 assert [trade.quantity for trade in peer.trades(NEW_MARKET.symbol)] == [2]
+
+
+def test_frozen_networks_cover_both_closing_rules():
+    """The dated seals of 0.12 have changed positions, and the undated seal of 0.13 has not."""
+    dated, undated = (read_json(HERE / name / "bazaar.json") for name in ("1b56b21b", "bb3447f6"))
+    assert dated["bob"]["positions"] != dated["before"]["positions"]
+    assert undated["bob"]["positions"] == undated["before"]["positions"]
