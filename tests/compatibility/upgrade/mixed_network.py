@@ -37,6 +37,7 @@ RELEASE_0_9 = "92bd257d"
 RELEASE_0_10 = "cf7310be"
 RELEASE_0_11 = "21442d87"
 RELEASE_0_12 = "1b56b21b"
+RELEASE_0_13 = "bb3447f6"
 RELEASES = (
     RELEASE_0_3,
     RELEASE_0_4,
@@ -48,6 +49,7 @@ RELEASES = (
     RELEASE_0_10,
     RELEASE_0_11,
     RELEASE_0_12,
+    RELEASE_0_13,
 )
 NAMES = "alice", "bob", "carol", "dave", "erin", "frank"
 KEYS = {name: keypair(number).peer_id for number, name in enumerate(NAMES, 1)}

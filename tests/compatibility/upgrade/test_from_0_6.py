@@ -1,4 +1,4 @@
-"""Releases 0.6 to 0.11 have this version's wire format, so their peers are not refused."""
+"""Releases 0.6 to 0.12 have this version's wire format, so their peers are not refused."""
 
 import pytest
 from compatibility.upgrade.mixed_network import (
@@ -8,6 +8,7 @@ from compatibility.upgrade.mixed_network import (
     RELEASE_0_9,
     RELEASE_0_10,
     RELEASE_0_11,
+    RELEASE_0_12,
     mixed_network,
 )
 from support.virtual_time import virtual_time
@@ -21,8 +22,8 @@ RELEASE = RELEASE_0_6
 
 @pytest.mark.parametrize(
     "between",
-    [RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11],
-    ids=["0.7", "0.8", "0.9", "0.10", "0.11"],
+    [RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11, RELEASE_0_12],
+    ids=["0.7", "0.8", "0.9", "0.10", "0.11", "0.12"],
 )
 async def test_quorum_of_three_releases_finalizes_and_then_upgrades(
     old, between, package_of, tmp_path
