@@ -28,14 +28,14 @@ class KeyFile:
         self._path = Path(path).absolute()
         self._unused = Path(f"{self._path}.unused")
         admits_new_keys = genesis.members is None or bool(genesis.witnesses)
-        self._is_new = admits_new_keys and not os.path.lexists(self._path)
-        self.keypair = Keypair.load_or_create(self._unused) if self._is_new else Keypair.load(path)
+        self.is_new = admits_new_keys and not os.path.lexists(self._path)
+        self.keypair = Keypair.load_or_create(self._unused) if self.is_new else Keypair.load(path)
 
     async def pair_with(self, store: OpenStore) -> StoredState:
         """Take a new key through the last two steps. Return the content of the store. Raises
         StoreError and UsageError.
         """
-        if not self._is_new:
+        if not self.is_new:
             return store.stored
         await store.write(Write(votes_from=1))
         try:

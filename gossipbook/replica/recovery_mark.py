@@ -5,8 +5,9 @@ votes to record there. So the mark takes the values just below ``NEVER``::
 
     votes_from                          meaning
     a seal number                       the store has all votes from that seal on
-    NEVER - 3 * 2**32                   CONFIRMED
-    NEVER - 2 * 2**32 + milliseconds    SETTLING, for so long
+    NEVER - 4 * 2**32                   CONFIRMED
+    NEVER - 3 * 2**32 + milliseconds    SETTLING, for so long
+    NEVER - 2 * 2**32 + entries         FETCHING a log of that length
     NEVER - 1 * 2**32 + milliseconds    SEARCHING, for so long
     NEVER                               the store has no record
     above NEVER                         a last word (continuation/last_word.py)
@@ -26,34 +27,43 @@ class Stage(Enum):
     """How far a lost store has recovered. In each stage, its votes are unknown."""
 
     SEARCHING = 1
-    """It waits for a peer that can confirm its log, or for entries of that log."""
+    """It waits for a peer that can confirm its log."""
 
-    SETTLING = 2
+    FETCHING = 2
+    """It has seen a later entry of its log, which it cannot store before those in between."""
+
+    SETTLING = 3
     """It holds all that its links have reported, and gives further peers a moment to object."""
 
-    CONFIRMED = 3
+    CONFIRMED = 4
     """Its log is confirmed, so it is no longer lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryMark:
-    """A stage, and the time that all runs together have waited in it."""
+    """A stage, and what the next run must know of it."""
 
     stage: Stage
     waited_us: int = 0
+    """The time that all runs together have waited, while SEARCHING or SETTLING."""
+    proven_length: int = 0
+    """The length that the log must reach, while FETCHING."""
 
     @classmethod
     def decode(cls, votes_from: int) -> "RecoveryMark | None":
         """Return the mark that a stored value stands for, if any."""
         for stage in Stage:
-            waited_ms = votes_from - cls(stage).encode()
-            if 0 <= waited_ms < _VALUES_PER_STAGE:
-                return cls(stage, waited_ms * 1_000)
+            number = votes_from - cls(stage).encode()
+            if not 0 <= number < _VALUES_PER_STAGE:
+                continue
+            if stage is Stage.FETCHING:
+                return cls(stage, proven_length=number)
+            return cls(stage, waited_us=number * 1_000)
         return None
 
     def encode(self) -> int:
-        waited_ms = min(self.waited_us // 1_000, _VALUES_PER_STAGE - 1)
-        return NEVER - self.stage.value * _VALUES_PER_STAGE + waited_ms
+        number = self.proven_length if self.stage is Stage.FETCHING else self.waited_us // 1_000
+        return NEVER - self.stage.value * _VALUES_PER_STAGE + min(number, _VALUES_PER_STAGE - 1)
 
 
 JUST_LOST = RecoveryMark(Stage.SEARCHING)

@@ -19,12 +19,15 @@ class EarlierRuns:
     """The progress with which a lost store's recovery begins."""
 
     mark: RecoveryMark = JUST_LOST
-    exist: bool = False
 
     @classmethod
     def of(cls, stored: StoredState) -> "EarlierRuns":
         mark = RecoveryMark.decode(stored.votes_from)
-        return cls() if mark is None or mark == CONFIRMED else cls(mark, exist=True)
+        return cls() if mark is None or mark == CONFIRMED else cls(mark)
+
+    @property
+    def have_linked(self) -> bool:
+        return self.mark != JUST_LOST
 
     @property
     def have_ended_search(self) -> bool:

@@ -4,12 +4,13 @@ A recovering store soon holds addresses and entries, and would look intact to th
 first write is a mark (``replica/recovery_mark.py``), which then follows the double-sign check::
 
     event                                                           stage
-    the store is found lost, or lacks own entries that arrive       SEARCHING, from zero
+    the store is found lost, or regains own entries without a gap   SEARCHING, from zero
+    an own entry arrives after a gap                                FETCHING
     no link claims more, and no peer that knows the key is awaited  SETTLING, from zero
     the key may sign, or can never sign again                       CONFIRMED
 
 The mark also counts the time waited, so that a series of short runs comes to an end
-(``earlier_runs.py``). A mark that a kill has kept from the store only makes the next wait longer.
+(``earlier_runs.py``).
 
 A start that does not treat the store as lost, as without ``rejoin``, makes a weaker check. It
 leaves the mark until it signs an entry, or records from which seal it votes.
@@ -36,6 +37,9 @@ MIN_SAVE_INTERVAL_US = 100_000
 run's wait, so that a kill loses little of a run of any length, and a long wait needs few writes.
 """
 
+FIRST_ANSWER = RecoveryMark(Stage.SEARCHING, waited_us=1_000)
+"""The least time that can be stored. It tells the next run that this one has had a link."""
+
 
 class StoreRecovery(Component):
     """Keeps the mark of a lost store up to date."""
@@ -49,6 +53,7 @@ class StoreRecovery(Component):
         guard: SigningGuard,
         head_check: HeadCheck,
         redial_wait: RedialWait,
+        earlier_runs: EarlierRuns,
         stored: StoredState,
         is_store_lost: bool,
     ) -> None:
@@ -60,7 +65,7 @@ class StoreRecovery(Component):
         self._redial_wait = redial_wait
         self._was_lost = is_store_lost
         self._is_suspect = stored.own_suspect
-        self._mark = EarlierRuns.of(stored).mark
+        self._mark = earlier_runs.mark
         self._counted_from_us: int | None = None
         self._saved_us = 0
         self._is_departing = False
@@ -87,13 +92,22 @@ class StoreRecovery(Component):
         if self._counted_from_us is None and self._is_waiting() and not self._is_departing:
             self._counted_from_us = self._outbox.now_us
             self._outbox.after("time waited", MIN_SAVE_INTERVAL_US)
+            if self._mark == JUST_LOST:  # before a stranger can fetch our entries
+                self._mark = FIRST_ANSWER
+                self._save_mark()
 
     def on_own_entries(self) -> None:
         """Begin anew, because the store has lacked entries of our log. More may follow."""
-        if self._was_lost and not self._guard.is_key_shared:
-            self.is_unfinished = True
-            self._begin(JUST_LOST)
-            self._record.set_mark(JUST_LOST)
+        if not self._was_lost or self._guard.is_key_shared:
+            return
+        log = self._replica.logs[self._own_id]
+        proven_length = max(log.proven_length, self._mark.proven_length)
+        if proven_length > log.length:
+            self._begin(RecoveryMark(Stage.FETCHING, proven_length=proven_length))
+        else:
+            self._begin(FIRST_ANSWER)
+        self._record.set_mark(self._mark)
+        self.is_unfinished = True
 
     def finish(self) -> None:
         """Record that the log is confirmed."""
@@ -139,15 +153,18 @@ class StoreRecovery(Component):
             return
         now_us = self._outbox.now_us
         if self._mark.stage is Stage.SEARCHING:
-            waited_us = self._redial_wait.waited_us
+            waited_us = max(self._redial_wait.waited_us, FIRST_ANSWER.waited_us)
         else:
             waited_us = self._mark.waited_us + now_us - max(self._saved_us, self._counted_from_us)
         self._mark, self._saved_us = RecoveryMark(self._mark.stage, waited_us), now_us
+        self._save_mark()
+        interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
+        self._outbox.after("time waited", interval_us)
+
+    def _save_mark(self) -> None:
         if self._record.is_marked_lost:
             self._record.set_mark(self._mark)
             self._save()
-        interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
-        self._outbox.after("time waited", interval_us)
 
     def _save(self) -> None:
         if not (self._is_departing or self._write_queue.is_failing):

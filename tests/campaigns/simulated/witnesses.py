@@ -17,6 +17,7 @@ from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.member_changes import new_key
 from gossipbook.replica.membership import Membership
+from gossipbook.replica.recovery_mark import without_mark
 from gossipbook.replica.stored import NEVER
 from gossipbook.sim.adversaries import Adversary, Equivocator, FalseStates, LyingWitness
 from gossipbook.sim.simulated_peer import SimulatedPeer
@@ -321,7 +322,7 @@ class ChangingScenario(WitnessScenario):
 
     def _may_crash(self, index: int) -> bool:
         """Return whether the peer may crash, which requires that it has recovered its votes."""
-        return self.cluster.peers[index].store.votes_from < NEVER
+        return without_mark(self.cluster.peers[index].store.votes_from) < NEVER
 
     def _may_lose(self, index: int) -> bool:
         """Return whether the peer can lose its store without exceeding the fault threshold, both

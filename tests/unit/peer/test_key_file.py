@@ -46,12 +46,25 @@ async def test_key_beside_an_empty_store_recovers_although_it_names_nobody():
 
 
 @virtual_time
-async def test_lone_peer_resumes_without_a_wait_or_a_warning(caplog):
+async def test_isolated_peer_resumes_without_a_wait_or_a_warning(caplog):
     for orders in (0, 1, 1):
-        async with Shop().open(ANN, **FILES) as ann:
+        async with gb.open_peer(Shop().genesis, "ann.key", store="ann.db") as ann:
             for _ in range(orders):
                 await ann.submit(ORDER)
     assert ann.entry_count == 2 and "may" not in caplog.text and trio.current_time() < 1
+
+
+@virtual_time
+async def test_old_copy_of_a_store_is_checked_although_it_names_nobody():
+    shop, store = Shop(), gb.MemoryStore()
+    async with shop.open(ANN, key_path="ann.key", store=store):
+        copy = store.copy()
+    async with shop.open(BOB, ANN) as bob:
+        for version in (store, copy):
+            async with shop.open(ANN, key_path="ann.key", store=version) as ann:
+                await ann.submit(ORDER, retry=True)
+                await gb.wait_until_equal([ann, bob])
+        assert bob.entry_count == 2 and not bob.proofs()
 
 
 @virtual_time

@@ -12,8 +12,9 @@ from gossipbook.replica.recovery_mark import (
 
 NEVER = 0x4000_0000_0000_0000
 SEARCHING = 0x3FFF_FFFF_0000_0000
-SETTLING = 0x3FFF_FFFE_0000_0000
-CONFIRMED = 0x3FFF_FFFD_0000_0000
+FETCHING = 0x3FFF_FFFE_0000_0000
+SETTLING = 0x3FFF_FFFD_0000_0000
+CONFIRMED = 0x3FFF_FFFC_0000_0000
 
 
 @pytest.mark.parametrize(
@@ -21,6 +22,7 @@ CONFIRMED = 0x3FFF_FFFD_0000_0000
     [
         (SEARCHING, RecoveryMark(Stage.SEARCHING), True),
         (SEARCHING + 43_500, RecoveryMark(Stage.SEARCHING, 43_500_000), True),
+        (FETCHING + 700, RecoveryMark(Stage.FETCHING, proven_length=700), True),
         (SETTLING + 1, RecoveryMark(Stage.SETTLING, 1_000), True),
         (CONFIRMED, RecoveryMark(Stage.CONFIRMED), False),
     ],

@@ -173,3 +173,49 @@ async def test_continuation_keeps_the_mark(tmp_path):
     shop.genesis = gb.continue_network(tmp_path / "bob.db", tmp_path / "next.network", terms)
     async with shop.open(ANN, store=store, rejoin=True) as ann:
         assert ann.running.is_store_lost
+
+
+@virtual_time
+async def test_run_without_a_link_leaves_no_echo_to_fear(tmp_path):
+    shop = Shop()
+    async with shop.open(BOB):
+        assert await run_for(2, shop.open(ANN, BOB, store=tmp_path / "ann.db"))
+        options = {"store": backup_of(tmp_path / "ann.db"), "rejoin": True}
+        shop.network.partition([f"at-{BOB}"])
+        assert not await run_for(2, shop.open(ANN, BOB, **options))
+        shop.network.heal()
+        assert await run_for(4, shop.open(ANN, BOB, **options))
+
+
+@virtual_time
+async def test_restart_remembers_an_entry_that_has_proven_a_longer_log():
+    shop, options = Shop(**LISTED), {"store": gb.MemoryStore(), "rejoin": True}
+    shop.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=20_000))
+    async with shop.open(BOB) as bob:
+        async with shop.open(ANN, BOB) as ann:
+            for _ in range(700):
+                await ann.submit(ORDER)
+            await gb.wait_until_equal([ann, bob])
+        async with shop.open(ANN, BOB, **options) as ann:
+            while not any(log.waiting_count for log in ann.replica.logs.values()):
+                assert ann.entry_count < 700
+                await trio.sleep(0.005)
+            shop.network.partition([bob])
+        async with shop.open(VISITOR), shop.open(ANN, VISITOR, **options) as ann:
+            await trio.sleep(60)
+            assert "more entries, which no link holds" in ann.submit_obstacle
+            shop.network.heal()
+            await ann.submit(ORDER, retry=True)
+            assert ann.entry_count == 701
+
+
+@virtual_time
+async def test_pause_takes_back_only_the_time_of_its_own_run():
+    shop, options = Shop(), {"store": gb.MemoryStore(), "rejoin": True}
+    async with shop.open(VISITOR):
+        assert not await run_for(30, shop.open(ANN, VISITOR, **options))
+        async with shop.open(ANN, VISITOR, **options) as ann:
+            await trio.sleep(10)
+            ann.running.expect_pauses(True)
+            trio.lowlevel.current_clock().jump(4.5)
+            assert 14 < await seconds_to_submit(ann) < 20
