@@ -104,6 +104,32 @@ async def test_peer_restarts_with_kept_stale_or_lost_store(store, entries):
         assert (await cluster.restart(0, store)).entry_count == entries
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("options", "orders", "forks"), [({"rejoin": True}, 2, 0), ({}, 0, 1)])
+async def test_rejoin_keeps_a_lost_store_without_witnesses_from_forking(options, orders, forks):
+    """Only peer 1 holds the first order, and it is out of reach for ten seconds."""
+    async with testing.open_cluster(GENESIS, 3) as cluster:
+        cluster.partition({0, 1})
+        await cluster.peers[0].submit(limit())
+        await trio.sleep(1)
+        await cluster.crash(0)
+        cluster.partition({0, 2})
+        peer = await cluster.restart(0, "lost", **options)
+        cluster.start_soon(0, peer.submit, limit())
+        await trio.sleep(10)
+        cluster.heal()
+        await trio.sleep(60)
+        holder = cluster.peers[1]
+        assert (len(holder.book("ONE").orders), len(holder.proofs())) == (orders, forks)
+
+
+@pytest.mark.parametrize("options", [{}, {"dialable": [0]}])
+async def test_only_peer_does_not_start_alone_if_it_rejoins(options):
+    async with testing.open_cluster(GENESIS, 1, **options) as cluster:
+        await cluster.crash(0)
+        assert not (await cluster.restart(0, "lost", rejoin=True)).can_submit
+
+
 async def test_full_disk_refuses_orders_until_it_has_room():
     async with testing.open_cluster(GENESIS, 1) as cluster:
         cluster.set_store_failing(0, True)
