@@ -15,6 +15,7 @@ entries (the tail) are matched early only
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import Divergence
+from gossipbook.framework.write_queue import WriteQueue
 
 LONGEST_HOLD_US = 60_000_000
 """The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The
@@ -47,8 +48,9 @@ class ApplyScheduler(Component):
     they are due, and expire orders.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, *, write_queue: WriteQueue) -> None:
         super().__init__(context)
+        self._write_queue = write_queue
         self._applied_us = 0
         self._budget_from_us = -TAIL_BURST_US  # the budget for the tail is the time since then
         self._awaited_seal = 0  # the number of the seal that the tail waits for
@@ -196,8 +198,11 @@ class ApplyScheduler(Component):
         self.schedule()
 
     def schedule_release(self) -> None:
-        """Set the timer that releases the next future-dated entry."""
-        due_ms = self._replica.delivery.next_release_ms
+        """Set the timer that releases the next future-dated entry, and have that time stored."""
+        delivery = self._replica.delivery
+        if delivery.held_back_count:
+            self._write_queue.schedule_clock()
+        due_ms = delivery.next_release_ms
         if due_ms is None:
             self._outbox.reset("release", None)
             return
