@@ -105,6 +105,8 @@ class World(Brief):
     """Whether the liar writes as much meanwhile, even if it is asked to slow down."""
     checkpoint_every: int = CHECKPOINT_EVERY
     has_tcp_links: bool = False
+    stopped_runs_s: tuple[float, ...] = ()
+    """The lengths of the runs that end in a crash, after the step "restart" has lost a store."""
 
 
 @dataclass(frozen=True, repr=False)

@@ -51,7 +51,7 @@ SLOW_PONGS = Rule("Pong", "delay", since="change")
 
 def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
-    case = draw_case_without_tcp(seed)
+    case = _with_stopped_runs(Random(f"stops {seed}"), draw_case_without_tcp(seed))
     has_tcp_links = Random(f"tcp {seed}").random() < TCP_SHARE
     return replace(case, world=replace(case.world, has_tcp_links=has_tcp_links))
 
@@ -72,6 +72,13 @@ def draw_case_without_pauses(seed):
     else:
         case = _with_incidents(Random(f"incidents {seed}"), _draw_case(random, seed, PATHS))
     return _with_lure(Random(f"lure {seed}"), _with_rounds(Random(f"rounds {seed}"), case))
+
+
+def _with_stopped_runs(random, case):
+    if case.world.store != "lost":
+        return case
+    runs_s = random.choices([0.05, 0.3, 1, 2.5], k=random.choice([0, 1, 2]))
+    return replace(case, world=replace(case.world, stopped_runs_s=tuple(runs_s)))
 
 
 def _with_flood(random, case):
