@@ -9,7 +9,7 @@ Modules, in reading order::
     persisting and sending votes  engine.py, messages.py
     when to propose and to skip   pace.py, timeouts.py
     spreading a new seal          seal_push.py
-    missed seals and lost votes   seal_exchange.py, vote_recovery.py
+    missed seals and lost votes   seal_exchange.py, vote_recovery.py, seal_claims.py
     seals that contradict ours    chain_splits.py
     why nothing becomes final     stalls.py, witness_status.py
     the upgrade seal              activation.py, level_consent.py

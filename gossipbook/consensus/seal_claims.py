@@ -1,0 +1,49 @@
+"""Seal claims: holds back a unanimous witness with lost votes while its links deliver later seals.
+
+If every certificate needs all witnesses, one with a lost store cannot abstain. Its vote is safe as
+long as another witness remembers its own. But all may have lost their stores, and then only other
+peers hold the final seals. One witness that waits for those keeps all from deciding them again.
+
+A claim outlasts its link, since a slow line may break and return. Only a certified seal that we
+lacked restarts the time for claims. So a liar delays a recovery once, and not at each new seal.
+"""
+
+from gossipbook.framework.claims import ClaimTimer
+from gossipbook.framework.component import Component, Context
+from gossipbook.overlay.peering import Peering
+
+
+class SealClaims(Component):
+    """Tracks the later seals that links have claimed or proven, and how long they have taken."""
+
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._claimed = 0
+        self._proven = 0
+        self._timer = ClaimTimer()
+        self._has_expired = False
+
+    @property
+    def is_seal_awaited(self) -> bool:
+        """Whether a link may still deliver a later seal. One that has not reported yet may."""
+        if self._has_expired:
+            return False
+        numbers = [link.seal_number for link in self._peering.links.values()]
+        is_ahead = max(self._claimed, self._proven, *numbers) > self._replica.sealed.number
+        return is_ahead or any(number < 0 for number in numbers)
+
+    def on_proof(self, number: int) -> None:
+        """Record a certificate of a seal that we lacked. Its entries may take any time."""
+        self._proven = number
+        self._has_expired = False
+
+    def advance(self, timeout_us: int, *, is_paused: bool) -> None:
+        """Record the links' claims, and let them expire after ``timeout_us`` without a proof."""
+        for link in self._peering.links.values():
+            self._claimed = max(self._claimed, link.seal_number)
+        if is_paused or self._proven > self._replica.sealed.number:
+            self._timer.reset()
+        elif self.is_seal_awaited:
+            waited_us = self._timer.wait(self._outbox.now_us, progress=self._proven)
+            self._has_expired = waited_us >= timeout_us
