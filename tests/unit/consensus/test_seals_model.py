@@ -1,5 +1,5 @@
-"""Checks ``seals.pml`` with the Spin model checker: the rules for lost stores, changes of witnesses
-and last words are safe, and each bug that the model can seed is found.
+"""Checks ``seals.pml`` with Spin: the rules for lost stores, changes of witnesses,
+state sync and last words are safe, and each bug that the model can seed is found.
 """
 
 import re
@@ -24,12 +24,18 @@ pytestmark = [
 
 SAFE = {
     "a lost store and last words": {"SEALS": 4, "STOPS": 3},
-    "two lost stores": {"LOSSES": 2},
+    "state sync, and a set that changes back": {"SYNC": 1, "CHANGE_BACK": 1},
+    "two lost stores and state sync": {"LOSSES": 2, "SYNC": 1},
     "no rejoin while all others have a seal": {"LOSSES": 2, "REJOIN": 0, "EARLY_LOSS": 0},
 }
 
 UNSAFE = {
     "no rejoin while another witness has no seal": ({"REJOIN": 0}, "amnesia"),
+    "reports outlast a skipped change": ({"SYNC": 1, "SYNC_ASKS_AGAIN": 0}, "amnesia"),
+    "a set that has changed back counts as unchanged": (
+        {"SYNC": 1, "CHANGE_BACK": 1, "SYNC_MARGIN": 1},
+        "amnesia",
+    ),
     "votes resume one seal early": ({"MARGIN": 2}, "amnesia"),
     "one report too few": ({"REPORTS": 2}, "amnesia"),
     "a reporter has lost its own votes": ({"LOSSES": 2, "REPORTS_COMPLETE": 0}, "amnesia"),
@@ -40,14 +46,14 @@ UNSAFE = {
 }
 
 
-@pytest.mark.parametrize("name", repeated([*SAFE], in_ci=1))
+@pytest.mark.parametrize("name", repeated([*SAFE], in_ci=2))
 def test_no_interleaving_repeats_a_lost_vote_or_loses_a_seal(name: str, tmp_path: Path) -> None:
     found = search(SAFE[name], tmp_path)
     assert found.violation == "nothing"
     assert found.state_count > 1_000_000
 
 
-@pytest.mark.parametrize("name", repeated([*UNSAFE], in_ci=1))
+@pytest.mark.parametrize("name", repeated([*UNSAFE], in_ci=3))
 def test_model_checker_detects_each_seeded_bug(name: str, tmp_path: Path) -> None:
     options, expected = UNSAFE[name]
     assert search(options, tmp_path).violation == expected
