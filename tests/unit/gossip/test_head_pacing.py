@@ -5,11 +5,13 @@ from reference.authors import TestAuthor, at
 from support.lies import ORDER, Club
 from support.protocol_driver import Peer, sent_messages
 
+import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import News
 from gossipbook.log.frontier import Head
 from gossipbook.overlay.pings import Ping, Pong
+from gossipbook.sync.state_sync import Chunk
 
 EVERY_PART = GetHeads(bytes(2_048))
 
@@ -104,3 +106,31 @@ def test_withdrawn_claims_leave_the_queue_and_end_the_hold():
     peer.receive(1, claim(200, 1))
     peer.receive(1, AllHeads(()))
     assert answers(peer, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("earlier_count", [0, 5], ids=["pushed", "announced"])
+def test_offline_cancel_does_not_wait_for_its_authors_state_sync(
+    earlier_count, restarts, monkeypatch
+):
+    monkeypatch.setattr("gossipbook.gossip.head_pacing.HOLD_US_PER_HEAD", 10_000_000)
+    config = GossipConfig(small_frontier_limit=0, push_entries=4)
+    club = Club(2, witnesses=1, checkpoint_every=4, config=config)
+    witness, guest = club.peers
+    quote_id = guest.place(ORDER).order.order_id
+    club.partition({0}, {1})
+    club.run_for(15)
+    for command in [ORDER] * earlier_count + [gb.CancelOrder(quote_id)]:
+        club.submit(guest.index, command)
+    for _ in range(4):
+        witness.place([ORDER] * 4)
+    club.run_for(5)
+    club.withhold(witness.index, Chunk)
+    if restarts:
+        club.reboot(guest.index)
+    club.heal()
+    club.seconds_until(lambda: witness.peers(), at_most=30)
+    club.run_for(0.3)
+    assert witness.replica.head(guest.peer_id).length == earlier_count + 2
+    assert guest.running._state_sync.is_behind
