@@ -116,6 +116,28 @@ def test_long_replay_waits_for_a_redial_with_the_chunks_of_a_lost_source(peer, m
     assert peer.matched == 41
 
 
+@pytest.mark.parametrize(
+    ("claim", "is_awaited"),
+    [("none", False), ("recent", False), ("old", True), ("discarded", True)],
+)
+def test_long_replay_awaits_only_a_lost_source_with_old_entries(claim, is_awaited, monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.deferrals.LONG_REPLAY_STEPS", 1_500)
+    peer = Healing()
+    peer.send(peer.old, 1)
+    if claim == "recent":
+        peer.send(peer.old, 1, time_ms=peer.now_us // 1_000)
+    if claim != "none":
+        peer.claim(SOURCE, 3)
+    if claim == "discarded":
+        source = peer.protocol._peering.links[SOURCE]
+        peer.protocol._fetching._discard_claim(source, peer.old.author)
+    peer.handle(LinkDown(SOURCE, "closed"))
+    peer.protocol.replica.add([TestAuthor(7).write(hlc=at(0))], local_ms=peer.protocol.local_ms)
+    peer.fire_timers(100_000)
+    peer.protocol.apply_now(peer.now())
+    assert peer.protocol.replica.has_pending_work == is_awaited
+
+
 def test_steady_traffic_earns_no_time(peer):
     for _ in range(80):
         peer.send(peer.neighbour, 2, time_ms=peer.now_us // 1_000)
