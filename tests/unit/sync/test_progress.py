@@ -1,13 +1,14 @@
 """What a peer waits for before it reports that it has caught up."""
 
 import pytest
-from reference.authors import TestAuthor
+from reference.authors import TestAuthor, at, buy
 from support.lies import ORDER, Club
-from support.protocol_driver import Peer, key
+from support.protocol_driver import Peer, key, ping
 
 from gossipbook.framework.interface import LinkDown
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
+from gossipbook.log.frontier import Head
 from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News
 from gossipbook.sync import progress
 
@@ -64,3 +65,59 @@ def test_only_the_latest_defaults_of_the_latest_peers_are_remembered(monkeypatch
         peer.handle(LinkDown(link))
     defaults_us = peer.protocol._catch_up._defaults_us
     assert defaults_us == {key(2).peer_id: [peer.now_us] * 2, key(4).peer_id: [peer.now_us]}
+
+
+class AwaitingReplay(Peer):
+    """A peer that has its link's backlog, but not yet the replay for it."""
+
+    def __init__(self):
+        super().__init__()
+        self.visitor = TestAuthor(8)
+        regular = TestAuthor(9)
+        self.add(*[regular.write(*[buy(5)] * 250, hlc=at(500)) for _ in range(5)])
+        self.protocol.replica.market("AAA").extend_pause(self.now_us + 60_000_000)
+        self.backdate()
+        self.meet(1)
+        self.fall_behind()
+        self.fire_timers(500_000)
+        assert not self.protocol.caught_up
+
+    def add(self, *entries):
+        self.protocol.replica.add(entries, local_ms=self.protocol.local_ms)
+        self.protocol.apply_now(self.now())
+
+    def fall_behind(self):
+        self.protocol._catch_up._fall_behind("a test")
+        self.receive(1, ping())
+
+    def backdate(self):
+        self.add(self.visitor.write(hlc=at(0)))
+
+    def meet(self, link, *heads):
+        self.link(link, link + 1, b"%d" % link, dialled=False)
+        self.receive(link, ping())
+        self.receive(link, AllHeads(heads))
+
+    def replay(self):
+        """Run the awaited replay, and begin a long pause."""
+        self.protocol.apply_now(self.now(), at_once=True)
+        self.protocol.replica.market("AAA").extend_pause(self.now_us + 60_000_000)
+
+
+@pytest.mark.parametrize("backlog_of", [None, "new link", "old link", "next catch-up"])
+def test_later_replay_delays_catching_up_only_if_a_backlog_needs_it(backlog_of):
+    peer = AwaitingReplay()
+    head = Head(peer.visitor.author, 2, b"?" * 32)
+    if backlog_of == "new link":
+        peer.meet(2, head)
+    elif backlog_of == "old link":
+        peer.receive(1, News((), (head,)))
+        peer.fire_timers(1_000_000)
+    peer.replay()
+    if backlog_of == "next catch-up":
+        peer.fire_timers(300_000)
+        peer.fall_behind()
+    peer.backdate()
+    peer.fire_timers(500_000)
+    assert peer.protocol.replica.has_pending_work
+    assert peer.protocol.caught_up == (backlog_of is None)
