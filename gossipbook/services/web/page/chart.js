@@ -108,8 +108,10 @@ function layOut(context, candles, tick, digits) {
     (Math.max(...shown.map((candle) => candle[2])) +
       Math.min(...shown.map((candle) => candle[3]))) /
     2;
-  const highest = Math.max(...shown.map((candle) => candle[2]), middle + 2 * tick);
-  const lowest = Math.min(...shown.map((candle) => candle[3]), middle - 2 * tick);
+  // At a huge price a float is coarser than a tick, and could not count the grid lines.
+  const margin = Math.max(2 * tick, Math.abs(middle) * 1e-12);
+  const highest = Math.max(...shown.map((candle) => candle[2]), middle + margin);
+  const lowest = Math.min(...shown.map((candle) => candle[3]), middle - margin);
   const [top, floor] = [12, bottom - volumes - 12];
   return {
     shown,
