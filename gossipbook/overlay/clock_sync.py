@@ -88,9 +88,12 @@ BATCH_US = 50_000
 """How long the first pong of a batch waits for the others of its ping round."""
 
 SKEW_STEP_US = 5_000_000
-"""While the clock's offset is too large to be corrected, ``ClockSkew`` is emitted again each time
-the offset changes by this much.
+"""While the clock's offset is too large to be corrected, ``ClockSkew`` is emitted again when the
+offset has changed by this much. The step then doubles, since a clock may never stop drifting.
 """
+
+SKEW_STEP_PARTS = 1_000
+"""A step is also at least one such part of the offset: seconds are no news beside decades."""
 
 
 class _Reading(NamedTuple):
@@ -121,6 +124,7 @@ class ClockSync(Component):
         self.breaks_ties = False
         """Whether this peer runs the autopilot, and so keeps one of two middle clocks."""
         self._has_seen_volunteer = False
+        self._skew_step_us = SKEW_STEP_US
         self._reported_skew_us: int | None = None
         self._measured: list[ClockOffset] = []
         self._is_following = False  # whether a measured voter offers its corrected time
@@ -284,9 +288,12 @@ class ClockSync(Component):
         reported_us = self._reported_skew_us
         if reported_us is None:
             is_news = beyond
+            next_step_us = SKEW_STEP_US
         else:
-            is_news = not beyond or abs(skew_us - reported_us) > SKEW_STEP_US
+            is_news = not beyond or abs(skew_us - reported_us) > self._skew_step_us
+            next_step_us = 2 * self._skew_step_us
         if is_news:
+            self._skew_step_us = max(next_step_us, abs(skew_us) // SKEW_STEP_PARTS)
             self._reported_skew_us = skew_us if beyond else None
             self._outbox.emit(ClockSkew(skew_us, beyond))
 

@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from support.lies import Club
 from support.protocol_driver import Peer, key
-from support.scenario import cluster_of, limit
+from support.scenario import cluster_of, events_of, limit
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
@@ -559,3 +559,21 @@ def test_hub_with_batches_keeps_the_time_of_an_absent_witness(monkeypatch):
     cluster.crash(1)
     cluster.run_for(3)
     assert before_s > 0 and error_s(cluster, 0) == before_s
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("misread", "count"),
+    [
+        pytest.param(lambda wall_us, _: wall_us * 1_000, 1, id="nanoseconds"),
+        pytest.param(lambda wall_us, _: wall_us // 1_000, 1, id="milliseconds"),
+        # At once, and after about 5, 15, 35 and 75 s.
+        pytest.param(lambda _, epoch_us: epoch_us - 100_000_000, 5, id="stopped"),
+    ],
+)
+def test_link_with_a_drifting_clock_is_reported_ever_more_rarely(misread, count):
+    club = Club(2, witnesses=0)
+    club.lie(1, Pong, lambda pong, _: pong._replace(wall_us=misread(pong.wall_us, club.epoch_us)))
+    club.reboot(0)
+    club.run_for(120)
+    assert len(events_of(club, 0, gb.ClockSkew)) == count
