@@ -25,6 +25,9 @@ _WRITES_FAIL = Problem(log, "the store can be written again")
 RETRY_S = 1.0
 """The interval at which the store is polled while the outcome of a write is unknown."""
 
+ABANDON_S = 5.0
+"""How long a peer that closes awaits a write which a cancellation may have orphaned."""
+
 
 class Writer:
     """The task that executes the protocol's ``Persist`` outputs, and reports their outcomes through
@@ -48,6 +51,8 @@ class Writer:
         self._may_retry = True
         self._is_draining = False
         self._stopped = trio.Event()
+        self._drain_scope = trio.CancelScope()
+        self._is_drain_bounded = False
 
     def enqueue(self, write: interface.Persist) -> None:
         """Queue a write for the next transaction."""
@@ -61,6 +66,8 @@ class Writer:
             while self._queue:
                 writes, self._queue = self._queue, []
                 failure = await self._commit(writes)
+                if self._is_draining:
+                    self._renew_deadline()
                 if failure is None:
                     for write in writes:
                         self._give(interface.Persisted(write.token))
@@ -80,11 +87,29 @@ class Writer:
 
     async def drain(self) -> None:
         """Stop the ``run`` task, and wait until all queued writes are done. Return early if a write
-        with an unknown outcome is abandoned.
+        with an unknown outcome is abandoned, and as ``bound_drain_if_cancelled`` says.
         """
         self._is_draining = True
         self._wake.unpark_all()
-        await self._stopped.wait()
+        with trio.CancelScope() as self._drain_scope:
+            self._renew_deadline()
+            await self._stopped.wait()
+
+    @trio.lowlevel.enable_ki_protection
+    async def bound_drain_if_cancelled(self) -> None:
+        """Run beside ``drain``, outside its shield. A cancellation also ends the tasks of a user's
+        store, whose writes may then never return. So from then on, each gets ``ABANDON_S``.
+        """
+        try:
+            await self._stopped.wait()
+        except trio.Cancelled:
+            self._is_drain_bounded = True
+            self._renew_deadline()
+            raise
+
+    def _renew_deadline(self) -> None:
+        if self._is_drain_bounded:
+            self._drain_scope.deadline = trio.current_time() + ABANDON_S
 
     def mark_stopped(self) -> None:
         """Record that ``run`` was cancelled or has failed, so that ``drain`` returns."""

@@ -59,7 +59,8 @@ class OpenStore(Protocol):
 
         Raises WriteRolledBack if nothing was stored, and WriteUndecided if the outcome is not yet
         known. After WriteUndecided, call ``was_written`` before anything else. Cancellation takes
-        effect only before anything is written.
+        effect only before anything is written. A peer that is cancelled gives each remaining write
+        5 s when it closes, and then cancels it.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:

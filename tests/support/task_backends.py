@@ -47,3 +47,24 @@ class TaskStore(gb.MemoryStore):
 
             opened.write = write
             yield opened
+
+
+class QueueStore(gb.MemoryStore):
+    """A store that hands each write to its task, and waits for ever once that has ended."""
+
+    @asynccontextmanager
+    async def open(self, genesis, peer_id):
+        async with super().open(genesis, peer_id) as opened, background_tasks() as nursery:
+            commit = opened.write
+
+            async def work(write, done):
+                await commit(write)
+                done.set()
+
+            async def write(write):
+                done = trio.Event()
+                nursery.start_soon(work, write, done)
+                await done.wait()
+
+            opened.write = write
+            yield opened
