@@ -53,9 +53,13 @@ class Writer:
         self._stopped = trio.Event()
         self._drain_scope = trio.CancelScope()
         self._is_drain_bounded = False
+        self._takes_more: Callable[[], bool] = lambda: True
 
     def enqueue(self, write: interface.Persist) -> None:
-        """Queue a write for the next transaction."""
+        """Queue a write for the next transaction, unless ``drain`` has closed the queue."""
+        if self._is_draining and not self._takes_more():
+            self._takes_more = lambda: False  # a later write could leave a gap in a log
+            return
         self._queue.append(write)
         self._wake.unpark_all()
 
@@ -85,10 +89,13 @@ class Writer:
         """
         self._may_retry = False
 
-    async def drain(self) -> None:
+    async def drain(self, *, takes_more: Callable[[], bool]) -> None:
         """Stop the ``run`` task, and wait until all queued writes are done. Return early if a write
         with an unknown outcome is abandoned, and as ``bound_drain_if_cancelled`` says.
+
+        Once ``takes_more`` is false, further writes are dropped, as in a crash.
         """
+        self._takes_more = takes_more
         self._is_draining = True
         self._wake.unpark_all()
         with trio.CancelScope() as self._drain_scope:

@@ -45,3 +45,21 @@ async def test_slow_store_gets_the_last_entries(kind, write_s, cancel_after_s):
     store = kind(write_s=write_s)
     await seconds_to_close(store, cancel_after_s=cancel_after_s)
     assert len(store) == 1
+
+
+@virtual_time
+async def test_peer_that_keeps_trading_does_not_hold_up_a_failed_block():
+    async def trade(peer):
+        for _ in range(200):
+            await peer.submit(ORDER)
+            await trio.sleep(0.1)
+
+    shop = Shop()
+    async with shop.open(BOB) as bob, trio.open_nursery() as nursery:
+        nursery.start_soon(trade, bob)
+        with pytest.raises(LookupError):
+            async with shop.open(ANN, BOB, store=gb.MemoryStore(write_s=0.4)):
+                await trio.sleep(2)
+                raise LookupError
+        assert trio.current_time() < 4
+        nursery.cancel_scope.cancel()
