@@ -1,5 +1,7 @@
 """A continuation keeps the trades of entries that were held back, whenever the peer is killed."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
@@ -142,3 +144,23 @@ async def test_short_run_repairs_a_store_whose_clock_was_left_behind():
         made = continue_store(GENESIS, opened.stored, ann.author, terms)
     following = StoredState(checkpoint=made.write.checkpoint)
     assert replica_of(made.genesis, following, ann.author).trade_count() == 1
+
+
+@pytest.mark.parametrize("error", [None, KeyError], ids=["isolated", "after an error"])
+@virtual_time
+async def test_trade_that_is_read_just_before_closing_carries_over(error):
+    ann, bob, store = TestAuthor(1), TestAuthor(2), gb.MemoryStore()
+    entries = [ann.write(sell(5), hlc=at(0)), bob.write(buy(5), hlc=at(30_000))]
+    async with store.open(GENESIS, ann.author) as opened:
+        await opened.write(Write(entries, clock_high_water=at(0)))
+    options = {"store": store, "clock": lambda: START_MS / 1_000 + trio.current_time()}
+    if error:
+        options["transport"] = gb.MemoryNetwork().transport()
+    with suppress(KeyError):
+        async with gb.open_peer(GENESIS, ann.keypair, **options) as peer:
+            trio.lowlevel.current_clock().jump(60)  # the program blocks its loop
+            assert peer.statistics().trades == 1
+            if error:
+                raise error
+    async with store.open(GENESIS, ann.author) as opened:
+        assert replica_of(GENESIS, opened.stored, ann.author).trade_count() == 1
