@@ -19,15 +19,13 @@ class EarlierRuns:
     """The progress with which a lost store's recovery begins."""
 
     mark: RecoveryMark = JUST_LOST
+    may_have_linked: bool = False
+    """Any run may have: it can link, and stop, before it has stored anything about that."""
 
     @classmethod
     def of(cls, stored: StoredState) -> "EarlierRuns":
         mark = RecoveryMark.decode(stored.votes_from)
-        return cls() if mark is None or mark == CONFIRMED else cls(mark)
-
-    @property
-    def have_linked(self) -> bool:
-        return self.mark != JUST_LOST
+        return cls() if mark is None or mark == CONFIRMED else cls(mark, may_have_linked=True)
 
     @property
     def have_ended_search(self) -> bool:

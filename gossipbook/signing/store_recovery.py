@@ -37,9 +37,6 @@ MIN_SAVE_INTERVAL_US = 100_000
 run's wait, so that a kill loses little of a run of any length, and a long wait needs few writes.
 """
 
-FIRST_ANSWER = RecoveryMark(Stage.SEARCHING, waited_us=1_000)
-"""The least time that can be stored. It tells the next run that this one has had a link."""
-
 
 class StoreRecovery(Component):
     """Keeps the mark of a lost store up to date."""
@@ -92,9 +89,6 @@ class StoreRecovery(Component):
         if self._counted_from_us is None and self._is_waiting() and not self._is_departing:
             self._counted_from_us = self._outbox.now_us
             self._outbox.after("time waited", MIN_SAVE_INTERVAL_US)
-            if self._mark == JUST_LOST:  # before a stranger can fetch our entries
-                self._mark = FIRST_ANSWER
-                self._save_mark()
 
     def on_own_entries(self) -> None:
         """Begin anew, because the store has lacked entries of our log. More may follow."""
@@ -105,7 +99,7 @@ class StoreRecovery(Component):
         if proven_length > log.length:
             self._begin(RecoveryMark(Stage.FETCHING, proven_length=proven_length))
         else:
-            self._begin(FIRST_ANSWER)
+            self._begin(JUST_LOST)
         self._record.set_mark(self._mark)
         self.is_unfinished = True
 
@@ -153,18 +147,15 @@ class StoreRecovery(Component):
             return
         now_us = self._outbox.now_us
         if self._mark.stage is Stage.SEARCHING:
-            waited_us = max(self._redial_wait.waited_us, FIRST_ANSWER.waited_us)
+            waited_us = self._redial_wait.waited_us
         else:
             waited_us = self._mark.waited_us + now_us - max(self._saved_us, self._counted_from_us)
         self._mark, self._saved_us = RecoveryMark(self._mark.stage, waited_us), now_us
-        self._save_mark()
-        interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
-        self._outbox.after("time waited", interval_us)
-
-    def _save_mark(self) -> None:
         if self._record.is_marked_lost:
             self._record.set_mark(self._mark)
             self._save()
+        interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
+        self._outbox.after("time waited", interval_us)
 
     def _save(self) -> None:
         if not (self._is_departing or self._write_queue.is_failing):

@@ -176,18 +176,6 @@ async def test_continuation_keeps_the_mark(tmp_path):
 
 
 @virtual_time
-async def test_run_without_a_link_leaves_no_echo_to_fear(tmp_path):
-    shop = Shop()
-    async with shop.open(BOB):
-        assert await run_for(2, shop.open(ANN, BOB, store=tmp_path / "ann.db"))
-        options = {"store": backup_of(tmp_path / "ann.db"), "rejoin": True}
-        shop.network.partition([f"at-{BOB}"])
-        assert not await run_for(2, shop.open(ANN, BOB, **options))
-        shop.network.heal()
-        assert await run_for(4, shop.open(ANN, BOB, **options))
-
-
-@virtual_time
 async def test_restart_remembers_an_entry_that_has_proven_a_longer_log():
     shop, options = Shop(**LISTED), {"store": gb.MemoryStore(), "rejoin": True}
     shop.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=20_000))
