@@ -24,10 +24,13 @@ PROGRAM = "python -m tests.campaigns"
 OWN_OPTIONS = {
     "size": (int, "schedules, black-box: schedules per seed; autopilot, open: first peers"),
     "shrink": (int, "black-box, byzantine: 0 reports a failing case as it was drawn"),
-    "only": (str, "a fuzz target, a prefix of crash scripts, or incidents separated by commas"),
+    "only": (
+        str,
+        "a fuzz target, a prefix of crash scripts or of stops' cases, or incidents with commas",
+    ),
     "replay": (
         str,
-        "play only this Byzantine case, this story of folders, or this file of a fuzz target",
+        "play only this Byzantine case, story of folders or stops, or file of a fuzz target",
     ),
     "folder": (Path, "for the fuzz corpus (.fuzz) or the crash stores (in memory)"),
 }

@@ -56,6 +56,7 @@ CAMPAIGNS = IN_PROCESS | {
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
     "crash-scripts": Campaign("crash.campaign:play_scripts", "20 seeds fail every disk call"),
+    "stops": Campaign("stops.campaign:play_sweep", "each step of a start or a command is stopped"),
     "network": Campaign("e2e.year:play_network", "five processes under link faults and kills"),
     "year": Campaign("e2e.year:play_year", "an upgrade, then incidents that need an operator"),
 }
