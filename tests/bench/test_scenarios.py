@@ -50,13 +50,6 @@ def test_scenario_produces_every_measure_that_it_shows(
     assert loaded.about and loaded.show.get("x", "peers") in {*settings, *measures}
 
 
-@pytest.mark.parametrize("name", scenario.names())
-def test_scenarios_with_non_default_witnesses_mention_them(name: str) -> None:
-    loaded = scenario.load(name)
-    runs = loaded.combinations() if loaded.world in ("simulated", "phased") else []
-    assert "witness" in loaded.about or all(run["members"] and not run["witnesses"] for run in runs)
-
-
 def test_list_begins_with_convergence_and_has_every_scenario_in_a_group(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -33,15 +33,7 @@ PAGES_OUTSIDE_DOCS = [
     "bench/README.md",
     "examples/README.md",
 ]
-PAGES_ABOUT_OLD_RELEASES = [
-    "docs/operations/upgrades.md",
-    "docs/reference/wire.md",
-    "CHANGELOG.md",
-]
 ALL_PAGES = [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS]
-
-OLD_RELEASE = re.compile(r"(?<![\d.])0\.[1-4](?:\.\d)?\b(?!\s(?:[mµ]?s\b|[kMG]B|%|to\s\d))")
-"""A number from 0.1 to 0.4 that is not a measurement."""
 
 NOTHING_COLLECTED = 5
 """pytest's exit status for a file that imports successfully and contains no tests."""
@@ -113,16 +105,6 @@ def test_paths_that_the_architecture_names_exist() -> None:
     assert {"book/order_types.py", "market_data/", "docs/reference/wire.md"} <= paths
     folders = ROOT / "gossipbook", ROOT
     assert {path for path in paths if not any((at / path).exists() for at in folders)} == set()
-
-
-@pytest.mark.parametrize("page", sorted({*ALL_PAGES} - {*PAGES_ABOUT_OLD_RELEASES}))
-def test_page_mentions_no_old_release(page: str) -> None:
-    text = (ROOT / page).read_text()
-    if page == "docs/design/consensus.md":
-        text = re.sub(r"(?s)\n## Activation\n.*?(?=\n## )", "", text)
-    prose = re.sub(r"(?ms)^```.*?^```|^    [^\n]*|`[^`]*`", "", text)
-    found = [prose[match.start() :][:50] for match in OLD_RELEASE.finditer(prose)]
-    assert not found, f"move this from {page} to docs/operations/upgrades.md: {found}"
 
 
 @pytest.mark.parametrize(

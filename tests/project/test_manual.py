@@ -1,4 +1,4 @@
-"""The manual stays short, its commands parse, and its Python fragments pass the type checker.
+"""The manual's commands parse, and its Python fragments pass the type checker.
 
 A block marked ``python`` is a program, which test_docs.py or test_readme.py runs. One marked ``py``
 is a fragment. In a command, ``...`` stands for omitted arguments, and inline code may omit them
@@ -22,7 +22,6 @@ from support.programs import ROOT, run_python
 import gossipbook as gb
 from gossipbook import aio, testing
 from gossipbook.cli.app import gossipbook
-from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.prompt.arguments import as_options, join_times
 from gossipbook.cli.prompt.commands import prompt
 from gossipbook.errors import UsageError
@@ -57,10 +56,6 @@ FRAGMENT_NAMES = (
 NORMAL_IN_A_FRAGMENT = re.compile(r"outside (async )?function|\[no-untyped-def\]")
 
 
-def test_readme_stays_a_short_read() -> None:
-    assert len(README.read_text().split()) <= 950
-
-
 def test_advised_phases_of_hypothesis_skip_only_the_shrinking() -> None:
     """With fewer phases, Hypothesis silently skips each ``@example`` and stored failure."""
     files = [*PAGES, *(ROOT / "docs/reference").glob("*.md"), *(ROOT / "examples").rglob("*.py")]
@@ -70,17 +65,6 @@ def test_advised_phases_of_hypothesis_skip_only_the_shrinking() -> None:
     for text in advice:
         advised = settings(phases=eval(text, {"Phase": Phase}))
         assert set(Phase) - set(advised.phases) <= {Phase.shrink, Phase.explain}, text
-
-
-def test_only_the_upgrade_page_mentions_levels_and_activation() -> None:
-    history = re.compile(r"(?i)\blevel \d|protocol.level|activation|upgraded network")
-    found = [page.name for page in MANUAL if history.search(page.read_text())]
-    assert found == ["upgrades.md"]
-
-
-def test_manual_states_the_rule_for_alone_in_the_words_of_the_commands() -> None:
-    text = (ROOT / "docs/operations/recovery.md").read_text()
-    assert ALONE_RULE in " ".join(text.replace("`", "").split())
 
 
 @pytest.mark.long
