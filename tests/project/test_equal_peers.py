@@ -1,4 +1,4 @@
-"""The guide's commands for equal peers run as printed, and survive a killed witness."""
+"""The guide's commands for four witnesses run as printed, and survive a killed witness."""
 
 import os
 import re
@@ -12,7 +12,7 @@ from support.programs import ROOT
 
 from gossipbook.storage.offline_peer import open_ledger
 
-PAGE = (ROOT / "docs/guides/equal_peers.md").read_text("utf-8")
+PAGE = (ROOT / "docs/guides/adding_witnesses.md").read_text("utf-8")
 GUIDE = PAGE.partition("## Four witnesses")[2]
 
 

@@ -12,8 +12,10 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.storage.offline_peer import open_ledger
 
-PAGE = (ROOT / "docs/guides/equal_peers.md").read_text("utf-8")
-SECTIONS = dict(section.split("\n", 1) for section in PAGE.split("\n## "))
+PAGES = [ROOT / "docs/guides" / name for name in ("equal_peers.md", "adding_witnesses.md")]
+SECTIONS = dict(
+    section.split("\n", 1) for page in PAGES for section in page.read_text("utf-8").split("\n## ")
+)
 GUIDE, RECIPE = SECTIONS["The program"], SECTIONS["Adding a witness"]
 (PROGRAM,) = re.findall(r"(?s)```py\n(.*?)```", GUIDE)
 
