@@ -269,7 +269,7 @@ def quote_and_record_fills_of_the_trading_guide():
 
 @case
 def plain_equal_peer():
-    page = printed("docs/guides/equal_peers.md", 'gb.Genesis("exchange"')
+    example = printed("examples/plain_market.py")
 
     def check(peers):
         authors = [command.command_id.author for command in peers[0].commands("TEA")]
@@ -277,7 +277,7 @@ def plain_equal_peer():
         assert have_one_root(peers)
 
     schedules = network(TEA, peers=2, witnesses=0, ticks=(48, 52))
-    return schedules, player(TEA, page.main, check=check)
+    return schedules, player(TEA, example.main, check=check)
 
 
 @case

@@ -1,4 +1,4 @@
-"""Runs the guide's simplest market, ``examples/plain_market.py``, in real processes."""
+"""Runs a market of equal peers in real processes, by default ``examples/plain_market.py``."""
 
 import os
 import re
@@ -30,10 +30,16 @@ class Terminals(ExitStack):
         command = [*prefix, sys.executable, self._program, name, *addresses]
         options = {"cwd": self._folder, "env": os.environ | {"PYTHONPATH": str(ROOT)}}
         with open(self._folder / f"{name}.out", "w") as output:
-            process = self.enter_context(subprocess.Popen(command, stdout=output, **options))
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **options)
+        self.enter_context(process)
         self.callback(process.kill)
         self._running[name] = process
         self.order_count += ORDERS_PER_START
+
+    def type(self, name, line):
+        keyboard = self._running[name].stdin
+        keyboard.write(f"{line}\n".encode())
+        keyboard.flush()
 
     def kill(self, name):
         process = self._running.pop(name)
@@ -41,9 +47,12 @@ class Terminals(ExitStack):
         process.wait()
 
     def interrupt_all(self):
-        """Press Ctrl-C in each terminal."""
-        while self._running:
-            _, process = self._running.popitem()
+        self.interrupt(*reversed(self._running))
+
+    def interrupt(self, *names):
+        """Press Ctrl-C in these terminals."""
+        for name in names:
+            process = self._running.pop(name)
             process.send_signal(signal.SIGINT)
             assert process.wait(timeout=60) == 0
 
@@ -51,21 +60,37 @@ class Terminals(ExitStack):
         """Wait until these terminals show one root and this count, and return the seconds that it
         took. By default, every terminal must show all orders.
         """
-        began_s, expected = time.monotonic(), f"{order_count or self.order_count} orders, root "
-        while True:
-            lines = {name: self._last_line(name) for name in names or self._running}
-            first, *others = set(lines.values())
-            waited_s = time.monotonic() - began_s
-            if first.startswith(expected) and not others:
-                return waited_s
-            assert waited_s < timeout_s, f"expected {expected!r}, but found {lines}"
-            for name, process in self._running.items():
-                assert process.poll() is None, f"{name} has exited"
-            time.sleep(0.05)
+        expected = f"{order_count or self.order_count} orders, root "
+        return self.wait_for_status(expected, *names, timeout_s=timeout_s)
+
+    def wait_for_status(self, beginning, *names, timeout_s=120):
+        """Wait until these terminals, or all, end with the same line, which has this beginning."""
+
+        def have_one_status():
+            first, *others = {self._last_line(name) for name in names or self._running}
+            return first.startswith(beginning) and not others
+
+        return self._wait(have_one_status, beginning, timeout_s)
+
+    def wait_for_text(self, name, text):
+        self._wait(lambda: text in self.view(name), text, timeout_s=120)
 
     def view(self, name):
         """Return the book that the terminal has printed last, with its status line."""
         return (self._folder / f"{name}.out").read_text().strip().rpartition("\n\n")[2]
+
+    def _wait(self, condition, expected, timeout_s):
+        began_s = time.monotonic()
+        while True:
+            waited_s = time.monotonic() - began_s
+            if condition():
+                return waited_s
+            if waited_s >= timeout_s:
+                views = {name: self.view(name) for name in self._running}
+                raise AssertionError(f"expected {expected!r}, but found {views}")
+            for name, process in self._running.items():
+                assert process.poll() is None, f"{name} has exited"
+            time.sleep(0.05)
 
     def _last_line(self, name):
         return self.view(name).rpartition("\n")[2]
@@ -76,6 +101,13 @@ def lose_store(folder, name):
     assert files, f"{name} has no store"
     for file in files:
         file.unlink()
+
+
+def addresses_of_the_guide():
+    """Return the addresses in each peer's command, beginning with its own, on free ports."""
+    guide = with_free_ports((ROOT / "docs/guides/equal_peers.md").read_text("utf-8"))
+    commands = re.findall(r"(?m)^    (\w+)\$ python market.py \1 (.*)", guide)
+    return {name: addresses.split() for name, addresses in commands}
 
 
 def with_free_ports(text):

@@ -1,0 +1,205 @@
+"""The program of "Equal peers" does what the guide shows, and its market can gain a witness."""
+
+import csv
+import io
+import re
+import runpy
+import sys
+
+import pytest
+from support.plain_market import Terminals, addresses_of_the_guide
+from support.programs import ROOT, run_python
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.storage.offline_peer import open_ledger
+
+EXAMPLE = ROOT / "examples/typed_market.py"
+PAGES = [ROOT / "docs/guides" / name for name in ("equal_peers.md", "adding_witnesses.md")]
+SECTIONS = dict(
+    section.split("\n", 1) for page in PAGES for section in page.read_text("utf-8").split("\n## ")
+)
+GUIDE, RECIPE = SECTIONS["The program"], SECTIONS["Adding a witness"]
+(PROGRAM,) = re.findall(r"(?s)```py\n(.*?)```", GUIDE)
+
+PRELUDE = "import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
+"""A background job would ignore Ctrl-C."""
+
+
+def test_guide_prints_the_example():
+    assert EXAMPLE.read_text().endswith(f'"""\n\n{PROGRAM}')
+
+
+def test_lasting_peers_name_each_other():
+    addresses = addresses_of_the_guide()
+    lasting = [addresses[name] for name in ("ann", "bob", "cat")]
+    assert all(set(named) == {own for own, *_ in lasting} for named in lasting)
+
+
+@pytest.mark.long
+def test_terminals_show_the_guides_trade_cancel_and_rollback(tmp_path, capfd):
+    addresses = addresses_of_the_guide()
+    story = SECTIONS["Trading"] + SECTIONS["A late order"]
+    bid, offer, cancel, second_bid, late_offer, rival_offer = typed_in(story)
+    traded, before_rollback, after_rollback = shown_in(story)
+
+    with terminals_of(PROGRAM, tmp_path) as terminals:
+        for name in "ann", "bob", "cat":
+            terminals.start(name, *addresses[name])
+        terminals.wait_for_status("root")
+        empty_book = terminals.view("cat").partition("root")[0]
+        terminals.type(*bid)
+        terminals.wait_for_text("bob", "9.50")
+        terminals.type(*offer)
+        terminals.wait_for_text("bob", traded)
+        terminals.wait_for_status("root")
+        assert "my fill" not in terminals.view("cat")
+        terminals.type(*cancel)
+        terminals.wait_for_text("ann", f"{empty_book}my fill: buy 1.0 at 9.50\nroot")
+
+        terminals.type(*second_bid)
+        terminals.wait_for_text("bob", "9.00")
+        terminals.interrupt("ann", "cat")
+        terminals.type(*late_offer)
+        terminals.wait_for_text("bob", "my fill: sell 1.5 at 9.00")
+        terminals.interrupt("bob")
+        for name in "ann", "cat":
+            terminals.start(name, *addresses[name])
+        terminals.type(*rival_offer)
+        terminals.wait_for_text("cat", before_rollback)
+        terminals.start("bob", *addresses["bob"])
+        terminals.wait_for_status("root")
+        assert terminals.view("cat").startswith(after_rollback)
+        fills = re.findall("my fill: (.*)", terminals.view("ann"))
+        assert fills == ["buy 1.0 at 9.50", "buy 1.5 at 9.00", "buy 0.5 at 9.00"]
+        terminals.interrupt_all()
+    assert "Traceback" not in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("line", "answer"),
+    [
+        ("", "type buy QUANTITY PRICE"),
+        ("buy 1", "type buy QUANTITY PRICE"),
+        ("cancel 1", "type buy QUANTITY PRICE"),
+        ("buy one 9.50", "'one'"),
+        ("buy -1 9.50", "-1"),
+        ("buy 1 9.505", "0.01"),
+        ("buy 1.55 9.50", "0.1"),
+    ],
+)
+@pytest.mark.trio
+async def test_mistyped_line_is_explained_and_the_next_one_runs(line, answer, monkeypatch, capsys):
+    program = runpy.run_path(str(EXAMPLE))
+    monkeypatch.setattr(sys, "stdin", io.StringIO(f"{line}\nsell 2 10\n"))
+    async with gb.open_peers(gb.Genesis("exchange", [program["TEA"]]), 1) as (peer,):
+        await program["read_commands"](peer)
+        assert [order.side for order in peer.orders()] == ["sell"]
+    assert answer in capsys.readouterr().out
+
+
+@pytest.mark.long
+def test_adding_a_witness_keeps_trades_positions_and_books(tmp_path):
+    addresses = addresses_of_the_guide()
+    audit, show_key, continue_network, *export = re.findall(r"(?m)^    ann\$ (.*)", RECIPE)
+    blocks = dict(re.findall(r"(?s)```(\w+)\n(.*?)```", RECIPE))
+
+    def run(command):
+        done = run_python("-m", *command.split(), cwd=tmp_path)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    def run_market(program, *names, typed=(), shown):
+        """Run these peers until the last shows a text and all agree. Return their stored states."""
+        with terminals_of(program, tmp_path) as terminals:
+            for name in names:
+                terminals.start(name, *addresses[name])
+            for name, line in typed:
+                terminals.type(name, line)
+            terminals.wait_for_text(names[-1], shown)
+            terminals.wait_for_status("root")
+            terminals.interrupt_all()
+        states = [stored_state(tmp_path, name) for name in names]
+        for name, (book, _, _) in zip(names, states, strict=True):
+            assert terminals.view(name).startswith(f"{book}\n")
+        return [((book.bids, book.asks), position, trades) for book, position, trades in states]
+
+    orders = [("ann", "buy 1.5 9.50"), ("bob", "sell 1 9.50")]
+    before = run_market(PROGRAM, "ann", "bob", typed=orders, shown="my fill")
+    levels, position, trades = before[0]
+    assert any(levels) and position.bought and trades
+
+    shown_root = (tmp_path / "bob.out").read_text().split()[-1]
+    assert re.search(f"book root +{shown_root}", run(audit).stdout)
+    ann_id = run(show_key).stdout.strip()
+    (tmp_path / "next.toml").write_text(blocks["toml"].replace("ANN_ID", ann_id))
+    checkpoint = re.search(r"Its first checkpoint is (\S+)$", run(continue_network).stderr)[1]
+    program = patched(PROGRAM, blocks["diff"].replace("CHECKPOINT", checkpoint))
+
+    after = run_market(program, "ann", "bob", shown="9.50")
+    assert after == [(levels, position, []) for levels, position, _ in before]
+
+    # With `place`, a second order follows only once the first is final. Cat is new.
+    placing = patched(program, "-peer.submit\n+peer.place")
+    orders = [("cat", "sell 1 9.90"), ("cat", "sell 0.5 9.50")]
+    run_market(placing, "ann", "bob", "cat", typed=orders, shown="my fill: sell 0.5 at 9.50")
+
+    for command in export:
+        run(command)
+    rows = csv.DictReader((tmp_path / "old.csv").read_text().splitlines())
+    columns = "taker", "maker", "price", "quantity", "taker_side"
+    assert [[row[column] for column in columns] for row in rows] == [
+        [str(getattr(trade, column)) for column in columns] for trade in trades
+    ]
+
+
+@virtual_time
+async def test_calls_that_the_guide_lists_need_witnesses():
+    genesis = gb.Genesis("exchange", [gb.Market("TEA")])
+    order = gb.LimitOrder("TEA", "buy", price=50, quantity=1)
+    async with gb.open_peers(genesis, 1, witnesses=0) as (peer,):
+        receipt = await peer.submit(order)
+        calls = {
+            "place": lambda: peer.place(order),
+            "wait_until_final": lambda: peer.wait_until_final(receipt),
+            "ledger": lambda: peer.ledger("TEA"),
+            "bill": lambda: peer.bill("TEA"),
+            "exposure": lambda: peer.exposure("TEA"),
+            "subscribe": lambda: peer.subscribe("TEA", final=True).__aenter__(),
+            "wait_until_closed": lambda: peer.wait_until_closed("TEA"),
+            "approve": lambda: peer.approve(gb.ListMarket(gb.Market("JAM"))),
+            "withdraw_approvals": lambda: peer.withdraw_approvals("JAM"),
+            "wait_until_listed": lambda: peer.wait_until_listed("JAM"),
+        }
+        first_column = re.findall(r"(?m)^\|(.*?)\|", SECTIONS["Calls that need witnesses"])
+        assert re.findall(r"`(\w+)`", "".join(first_column)) == list(calls)
+        for call in calls.values():
+            with pytest.raises(gb.NoFinality):
+                await call()
+
+
+def terminals_of(program, folder):
+    (folder / "market.py").write_text(PRELUDE + program)
+    return Terminals(folder, "market.py")
+
+
+def typed_in(story):
+    return [(name.lower(), line) for name, line in re.findall(r"(\w+) types `(.*?)`", story)]
+
+
+def shown_in(story):
+    """Return each output up to the digits of its root, which depend on the keys."""
+    outputs = re.findall(r"(?s)```none\n(.*?)```", story)
+    return [re.sub(r"root \w+\n", "root", output) for output in outputs]
+
+
+def stored_state(folder, name):
+    with open_ledger(folder / f"{name}.db") as opened:
+        return opened.peer.book("TEA"), opened.peer.position("TEA"), opened.peer.trades("TEA")
+
+
+def patched(program, diff):
+    old = "\n".join(line[1:] for line in diff.splitlines() if not line.startswith("+"))
+    new = "\n".join(line[1:] for line in diff.splitlines() if not line.startswith("-"))
+    assert old in program
+    return program.replace(old, new)
