@@ -90,6 +90,11 @@ def test_cancel_and_replace_reject_invalid_order_id(order_id):
         ReplaceOrder(order_id, price=1)
 
 
+def test_cancel_of_a_printed_label_says_what_to_pass():
+    with pytest.raises(InvalidCommand, match=r"'abababab/8'; pass receipt\.order_id.*short label"):
+        CancelOrder("abababab/8")
+
+
 def test_expiry_in_1970_is_accepted():
     soon = datetime(1970, 1, 1, 0, 10, 40, tzinfo=UTC)
     assert limit(expires=soon).expires == ReplaceOrder(ID, expires=soon).expires == soon
