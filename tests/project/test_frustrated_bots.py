@@ -62,6 +62,7 @@ BOTS = {
     "careful buyer": Bot(taught("careful_buyer", *TUTORIAL), "TEA-EUR", 5, limit=5),
     "seller": Bot(taught("seller", *TUTORIAL), "TEA-EUR", 1),
     "testing guide": Bot(taught("bot", "docs/guides/testing.md", "def bot"), "TEA", 3, limit=2),
+    "plain buyer": Bot(taught("buyer", "docs/guides/testing.md", "def buyer"), "TEA", 3, limit=3),
     "buy": Bot(taught("buy", TRADING_GUIDE, "def buy("), "KWH", 1, limit=3),
     "cheap offers": Bot(taught("buy_cheap_offers", TRADING_GUIDE, "def buy_cheap"), "KWH", 3),
     "quote": Bot(taught("quote", TRADING_GUIDE, "def quote"), "KWH", 2),

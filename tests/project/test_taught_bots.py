@@ -172,6 +172,12 @@ def careful_buyer_and_seller_of_the_tutorial():
 
 
 @case
+def buyer_of_the_testing_guide():
+    page = printed("docs/guides/testing.md", "def buyer")
+    return network(TEA, witnesses=0), player(TEA, page.buyer, invariant=page.at_most_three)
+
+
+@case
 def bot_of_the_testing_guide_beside_three_readers():
     page = printed("docs/guides/testing.md", "def bot", "def ledger_within_limit")
     lines, bids, asks = [], {}, {}

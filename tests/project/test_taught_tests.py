@@ -61,6 +61,7 @@ CASES = {
         Case("== len(orders)", REAL_PEERS, {"restart(crashed)": "restart(crashed, store='lost')"}),
         Case("!= book", REPAIR, stub(gb.sim.Cluster, "corrupt")),
         Case("== book", REPAIR, CONVERGENCE_BUGS["roots_never_differ"]),
+        Case("quantity <= 3", "test_buyer_never_overbuys()", {"client_id=step, ": ""}),
         Case("quantity <= 2", "test_bot_stays_within_its_limit()", OVERBUYS),
         Case(
             "held <= 2",
