@@ -34,7 +34,7 @@ WORKLOADS = {
     "converge": Workload(_workloads.converge, 50, "peer"),
     "start": Workload(_workloads.start, 1, "program"),
 }
-TOLERATED_GROWTH = 0.02  # the rule of CONTRIBUTING.md
+TOLERATED_GROWTH = 0.02  # the rule of tests/README.md
 LEAST_CHANGE = 0.0001  # of a workload's total: the last digit of its ratio
 LISTED_FUNCTIONS = 5  # in each direction
 

@@ -32,6 +32,7 @@ PAGES_OUTSIDE_DOCS = [
     "CHANGELOG.md",
     "bench/README.md",
     "examples/README.md",
+    "tests/README.md",
 ]
 ALL_PAGES = [*(f"docs/{page}" for page in PAGES), *PAGES_OUTSIDE_DOCS]
 

@@ -113,7 +113,7 @@ def test_property_test_has_no_false_alarm() -> None:
 
 def test_documented_make_targets_exist() -> None:
     makefile = (ROOT / "Makefile").read_text()
-    for page in ("README.md", "CONTRIBUTING.md"):
+    for page in ("README.md", "CONTRIBUTING.md", "tests/README.md"):
         calls = re.findall(r"(?:^ +|`)make((?: [a-z-]+)+)", (ROOT / page).read_text(), re.MULTILINE)
         for target in "".join(calls).split():
             assert f"\n{target}:" in makefile
