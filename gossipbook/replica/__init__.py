@@ -15,7 +15,8 @@ What this peer intends to sign or approve is not here, but in ``signing`` and ``
 
 Modules, in reading order::
 
-    merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py
+    merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py,
+                          replay_budget.py
     order expiry          expiries.py
     memory of the tail    footprint.py
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py
