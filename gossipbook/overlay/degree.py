@@ -1,0 +1,15 @@
+"""A peer's degree: how its number of links compares with ``link_target``."""
+
+from collections.abc import Sized
+
+from gossipbook.framework.config import GossipConfig
+
+
+def lacking_link_count(links: Sized, config: GossipConfig) -> int:
+    """Return how many links a peer lacks. In a small network, every peer lacks some."""
+    return max(0, config.link_target - len(links))
+
+
+def has_few_links(links: Sized, config: GossipConfig) -> bool:
+    """Return whether a peer lacks most of its links, so that a few departures could strand it."""
+    return 2 * len(links) < config.link_target

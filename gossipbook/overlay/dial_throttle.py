@@ -1,0 +1,38 @@
+"""The dial throttle: one backoff that all unproven addresses share while they keep failing.
+
+Most gossiped addresses belong to peers behind NAT or to past visitors, and never answer.
+"""
+
+from gossipbook.framework.config import GossipConfig
+from gossipbook.overlay.known_peer import doubled_backoff_us
+
+FREE_FAILURES = 8
+LONGEST_UNPROVEN_GAP_US = 60_000_000
+"""The maximum interval between dials to gossiped addresses that have never worked. The interval
+starts to grow after ``FREE_FAILURES`` consecutive failed dials to such addresses.
+"""
+
+
+class DialThrottle:
+    """Counts the consecutive failures of unproven addresses."""
+
+    def __init__(self, config: GossipConfig) -> None:
+        self._config = config
+        self._failures = 0
+        self.not_before_us = 0
+        """While ``is_on``, the earliest time of the next dial to an unproven address."""
+
+    @property
+    def is_on(self) -> bool:
+        """Whether unproven addresses are dialled one at a time."""
+        return self._failures > FREE_FAILURES
+
+    def record_failure(self, now_us: int) -> None:
+        self._failures += 1
+        if self.is_on:
+            doublings = (self._failures - FREE_FAILURES) // 2
+            gap_us = doubled_backoff_us(self._config, doublings=doublings)
+            self.not_before_us = now_us + min(gap_us, LONGEST_UNPROVEN_GAP_US)
+
+    def record_success(self) -> None:
+        self._failures = self.not_before_us = 0
