@@ -112,7 +112,7 @@ async def test_witness_that_was_surplus_keeps_its_tenure():
 async def test_server_that_has_only_dialled_is_dialled_back(monkeypatch):
     async with pair_with_a_reseated_founder() as cluster:
         book = cluster.peers[LAPTOP].running.address_book
-        monkeypatch.setattr(book, "candidates", lambda *_: [])  # the server is always faster
+        monkeypatch.setattr(book, "candidates", lambda *_, **__: [])  # the server is always faster
         await nap(cluster, LAPTOP)
         assert await settled_seats(cluster) == [SERVER]
 

@@ -1,0 +1,165 @@
+"""The address table: which peer holds which address.
+
+A peer has one address, and an address has one holder. ``claim`` settles each conflict::
+
+    a claim by   replaces the peer's address   takes another peer's address
+    GOSSIP       if that fails                 if that is abandoned, and has never worked
+    ITS_PEER     always                        if that is abandoned, and the claimant is lasting
+    OUR_DIAL     always                        always
+
+An address is *abandoned* if it fails, and its holder is an absent peer that has never lasted
+(``standing.py``). A bootstrap address or a witness's never is. So a liar, however long it stays,
+takes no address that may still work, and none at which we await a regular.
+
+A refused claim may still be true. Where the holder is in doubt, the address is therefore
+expedited (``known_peer.py``), and our own dial shows who is there.
+
+A bootstrap address keeps its record when its peer moves, since it may be an alias of that peer.
+"""
+
+from collections.abc import Collection
+from enum import Enum, auto
+
+from gossipbook.framework.interface import Address
+from gossipbook.identity import PeerId
+from gossipbook.overlay.known_peer import KnownPeer
+from gossipbook.overlay.standing import Standings
+
+
+class Source(Enum):
+    """A row of the table above."""
+
+    GOSSIP = auto()
+    ITS_PEER = auto()
+    OUR_DIAL = auto()
+
+
+class AddressTable:
+    """The records of addresses. Only the user and our own dials add any beyond ``limit``."""
+
+    def __init__(self, own_id: PeerId, limit: int, standings: Standings) -> None:
+        self._own_id = own_id
+        self._limit = limit
+        self._standings = standings
+        self.by_address: dict[Address, KnownPeer] = {}
+        self.by_peer: dict[PeerId, KnownPeer] = {}
+        self.unidentified_count = 0
+        """The number of addresses without a known peer id."""
+        self.lapsed_count = 0
+
+    def claim(
+        self, peer_id: PeerId, address: Address, source: Source, kept: Collection[PeerId] = ()
+    ) -> KnownPeer | None:
+        """Apply the table above, and return the address's record if the peer now holds it. The
+        addresses of the ``kept`` peers are never abandoned.
+        """
+        old, held = self.by_peer.get(peer_id), self.by_address.get(address)
+        if old is not None and old is held:
+            return held
+        if peer_id == self._own_id:
+            return None
+        if source is Source.GOSSIP and old is not None and old.is_reachable:
+            return None
+        if held is None:
+            frees_place = old is not None and not old.bootstrap
+            has_room = frees_place or len(self.by_address) < self._limit
+            if not has_room and source is not Source.OUR_DIAL:
+                return None
+        elif not self._yields(held, peer_id, source, kept):
+            self._refuse(held, peer_id, source)
+            return None
+        return self._assign(peer_id, address, source)
+
+    def _yields(
+        self, held: KnownPeer, claimant: PeerId, source: Source, kept: Collection[PeerId]
+    ) -> bool:
+        match source:
+            case Source.GOSSIP:
+                return self._is_abandoned(held, kept) and not held.has_worked
+            case Source.ITS_PEER:
+                if held.peer_id == claimant:  # it is back at a bootstrap address
+                    return True
+                return self._is_abandoned(held, kept) and self._standings.has_lasted(claimant)
+            case Source.OUR_DIAL:
+                return True
+
+    def _is_abandoned(self, known: KnownPeer, kept: Collection[PeerId]) -> bool:
+        if known.is_reachable or self._standings.has_lasted(known.peer_id):
+            return False
+        return self.is_spare(known, kept)
+
+    def _refuse(self, held: KnownPeer, claimant: PeerId, source: Source) -> None:
+        if self._is_in_doubt(held, claimant, source):
+            held.is_expedited = True
+        old = self.by_peer.get(claimant)
+        if source is Source.ITS_PEER and old is not None and not old.works:
+            self._vacate(old)  # or two peers that have swapped addresses would block each other
+
+    def _is_in_doubt(self, held: KnownPeer, claimant: PeerId, source: Source) -> bool:
+        """Return whether a refused claim is worth a dial: the address fails and its holder has
+        moved on, or it is untried and a lasting peer gives it as its own.
+        """
+        if not held.is_reachable:
+            return held.peer_id != claimant and self.is_vacated(held)
+        is_credible = source is Source.ITS_PEER and self._standings.has_lasted(claimant)
+        return is_credible and not held.has_worked
+
+    def _assign(self, peer_id: PeerId, address: Address, source: Source) -> KnownPeer:
+        if peer_id in self.by_peer:
+            self._vacate(self.by_peer[peer_id])
+        known = self.by_address.get(address)
+        if known is not None and (known.bootstrap or source is Source.OUR_DIAL):
+            self._unindex(known)
+            known.peer_id = peer_id
+        else:
+            if known is not None:
+                self.remove(known)  # its failures were those of the former holder
+            known = self.by_address[address] = KnownPeer(address, peer_id)
+        self.by_peer[peer_id] = known
+        return known
+
+    def _vacate(self, known: KnownPeer) -> None:
+        if known.bootstrap:
+            self._unindex(known)
+        else:
+            self.remove(known)
+
+    def is_vacated(self, known: KnownPeer) -> bool:
+        """Return whether this is a bootstrap address whose peer has moved."""
+        return known.peer_id is not None and self.by_peer.get(known.peer_id) is not known
+
+    def is_spare(self, known: KnownPeer, kept: Collection[PeerId]) -> bool:
+        """Return whether the record may give way to another."""
+        is_linked = known.peer_id in self._standings.linked
+        return not (known.bootstrap or is_linked or known.peer_id in kept)
+
+    def add_bootstrap(self, address: Address) -> KnownPeer:
+        """Make an address a bootstrap address, whether it is known or not."""
+        if address not in self.by_address:
+            self.by_address[address] = KnownPeer(address, None)
+            self.unidentified_count += 1
+        known = self.by_address[address]
+        known.bootstrap = True
+        self.end_lapse(known)
+        return known
+
+    def begin_lapse(self, known: KnownPeer) -> None:
+        if not known.has_lapsed:
+            known.has_lapsed = True
+            self.lapsed_count += 1
+
+    def end_lapse(self, known: KnownPeer) -> None:
+        if known.has_lapsed:
+            known.has_lapsed = False
+            self.lapsed_count -= 1
+
+    def remove(self, known: KnownPeer) -> None:
+        del self.by_address[known.address]
+        self.end_lapse(known)
+        self._unindex(known)
+
+    def _unindex(self, known: KnownPeer) -> None:
+        if known.peer_id is None:
+            self.unidentified_count -= 1
+        elif not self.is_vacated(known):
+            del self.by_peer[known.peer_id]
