@@ -43,6 +43,21 @@ async def test_brief_visitors_are_not_stored_but_a_later_regular_is():
     assert {*store._kept.peers} == {key(n).peer_id for n in [*range(10, 18), REGULAR]}
 
 
+@virtual_time
+async def test_each_peer_is_stored_as_soon_as_it_is_lasting():
+    network, store = gb.MemoryNetwork(), gb.MemoryStore()
+    config = gb.GossipConfig(peers_us=3_600_000_000)
+    async with start(network, HOST, store=store, alone=True, config=config):
+        await visits(network, range(10, 18), 2)
+        async with start(network, 2, HOST):
+            await trio.sleep(3)
+            async with start(network, 3, HOST):
+                await trio.sleep(8)
+                assert [*store._kept.peers][8:] == [key(2).peer_id]
+                await trio.sleep(3)
+                assert [*store._kept.peers][9:] == [key(3).peer_id]
+
+
 @pytest.mark.parametrize(("is_reversed", "limit_s"), [(False, 2), (True, 45)])
 @virtual_time
 async def test_restart_finds_the_regular_at_once_and_in_any_order_at_last(is_reversed, limit_s):
