@@ -605,6 +605,17 @@ def test_own_log_is_flagged_as_incomplete_until_the_peer_signs_again(
     assert not opened(path).own_suspect
 
 
+# ------------------------------------------------------------------ addresses
+
+
+def test_addresses_load_in_the_order_of_their_last_writes_with_any_query_plan(path: Path) -> None:
+    for number in (5, 7, 6, 5):
+        write(path, Write(peers=dict([peer_at(number)])))
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file._connection.execute("PRAGMA reverse_unordered_selects = ON")
+        assert [*file.load().peers.items()] == [peer_at(7), peer_at(6), peer_at(5)]
+
+
 # ------------------------------------------------------------------ checkpoints
 
 
