@@ -40,11 +40,13 @@ from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.replica.statements import STATEMENTS_PER_ENTRY
+from gossipbook.sim.network import address_of
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256
 FRAME_GAP_S = 0.005
 LONGEST_WAIT_S = 2
+LASTING_S = 10
 SEARCH_DIALS = 70
 """The documented budget of searches, and what it regains within a minute."""
 
@@ -375,9 +377,28 @@ class Lure(Brief):
         return 2
 
 
+@dataclass(frozen=True, repr=False)
+class Squat(Brief):
+    """The liar stays until it is lasting. It then links anew for each honest peer, and advertises
+    that peer's address as its own. ``ByzantineDriver`` checks what it gets.
+    """
+
+    at: str = "trade"
+    stay_s: float = 0.3
+    """How long it keeps each address. A peer reviews a refused claim about every 10 s."""
+
+    def begin(self, cluster):
+        cluster.run_for(LASTING_S + 1)
+        for victim in cluster.correct_peers:
+            cluster.liar.false_address = address_of(victim.index)
+            cluster.relink()
+            cluster.run_for(self.stay_s)
+        return 1
+
+
 LIES = get_args(Misstate.__annotations__["lie"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Usurp, Misgovern, StepClock, Mistime, Lure)
+ACTS += (Usurp, Misgovern, StepClock, Mistime, Lure, Squat)
 
 
 def _publish(cluster, entries, runs_of):

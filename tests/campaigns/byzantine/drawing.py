@@ -15,6 +15,7 @@ from campaigns.byzantine.acts import (
     Mistime,
     Relink,
     Restart,
+    Squat,
     StepClock,
     Twin,
     Usurp,
@@ -52,6 +53,7 @@ SLOW_PONGS = Rule("Pong", "delay", since="change")
 def draw_case(seed):
     """Return the case of this seed. Every third has one witness and her guests."""
     case = _with_stopped_runs(Random(f"stops {seed}"), draw_case_without_tcp(seed))
+    case = _with_squat(Random(f"squat {seed}"), case)
     has_tcp_links = Random(f"tcp {seed}").random() < TCP_SHARE
     return replace(case, world=replace(case.world, has_tcp_links=has_tcp_links))
 
@@ -110,6 +112,13 @@ def _with_lure(random, case):
         return case
     lure = Lure(random.choice(["trade", "change"]), pauses=random.randint(1, 3))
     return replace(case, acts=(*case.acts, lure))
+
+
+def _with_squat(random, case):
+    if random.random() >= 0.1:
+        return case
+    squat = Squat(random.choice(STEPS[1:5]), stay_s=random.choice([0.3, 0.3, 13]))
+    return replace(case, acts=(*case.acts, squat))
 
 
 def _with_rounds(random, case):

@@ -26,6 +26,8 @@ class Liar:
         self.false_time = None
         self.has_mistimed = False
         """The act ``Mistime``, once it has begun."""
+        self.false_address = None
+        """The address that it advertises, once the act ``Squat`` has begun."""
         self._random = Random(seed)
         self._rewriter = Rewriter(signer, Mutator(self._random, keys))
         self._rules = defaultdict(list)  # by the name of the message

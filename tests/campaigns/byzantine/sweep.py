@@ -21,6 +21,7 @@ from campaigns.byzantine.acts import (
     Misstate,
     Relink,
     Restart,
+    Squat,
     Twin,
     Usurp,
     Vanish,
@@ -256,6 +257,12 @@ def _lures():
         yield Case(0, World(is_open=True, has_guests=has_guests), acts=(Lure(),))
 
 
+def _squats():
+    yield Case(0, World(is_open=True), acts=(Squat(),))
+    yield Case(0, World(has_nat=True, store="lost"), acts=(Squat(),))
+    yield Case(0, World(has_guests=True), acts=(Squat(stay_s=13),))
+
+
 def act_shards():
     """Return the cases with acts and honest faults, by the name of their shard."""
     families = {
@@ -280,6 +287,7 @@ def act_shards():
     # These are slow, and need no vote.
     shards["crowds, member"] = _cast(_crowds(), "member")
     shards["lures, member"] = _cast(_lures(), "member")
+    shards["squats, member"] = _cast(_squats(), "member")
     shards["slow downloads, member"] = _cast(_slow_downloads(), "member")
     return shards
 

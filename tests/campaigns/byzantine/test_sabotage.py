@@ -10,6 +10,7 @@ from gossipbook.consensus.activation import Activation
 from gossipbook.framework.claims import ClaimTimer
 from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
+from gossipbook.overlay.address_table import AddressTable
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.head_check import HeadCheck
@@ -68,6 +69,11 @@ def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
 def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
     monkeypatch.setattr("gossipbook.replica.names.roster.statements_needed", lambda _: 1)
     assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"
+
+
+def test_sweep_finds_working_address_that_yields_to_a_lasting_peer(monkeypatch):
+    monkeypatch.setattr(AddressTable, "_is_abandoned", lambda *_: True)
+    assert first_violated_oracle(play_shard("squats, member")) == "address"
 
 
 def counts_despite_revisions(table, approval):

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from campaigns.__main__ import main
-from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Twin, Vanish
+from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Squat, Twin, Vanish
 from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
@@ -57,6 +57,13 @@ def test_guarantees_hold(name):
     outcome.check()
     assert outcome.is_complete
     assert set(outcome.changed) == set(outcome.case.rules)
+
+
+@pytest.mark.long
+def test_lasting_liar_takes_no_address():
+    outcome = play(Case(15, World("member", is_open=True), acts=(Squat(),)))
+    outcome.check()
+    assert outcome.tally["false addresses of a lasting liar"]
 
 
 @pytest.mark.long
