@@ -1,9 +1,9 @@
 """The campaign that plays the life of an open network, with no witness or one.
 
 A seed draws a world and its episodes, and the judge checks the regulars after each. Every life has
-visitors, replaces all its first regulars, and then has a partition. To add an episode, write an
-async function of a ``Network``, and give it a weight below. Keep a failing seed in
-``test_open_lives.py``.
+visitors, replaces all its first regulars, and then has a partition. It ends with many keys, an
+absence of weeks, or shifted addresses. To add an episode, write an async function of a ``Network``,
+and give it a weight below. Keep a failing seed in ``test_open_lives.py``.
 """
 
 import random
@@ -13,7 +13,7 @@ import trio
 from campaigns.autopilot.world import weighted
 from campaigns.open import episodes
 from campaigns.open.network import Network
-from campaigns.open.world import draw_world
+from campaigns.open.world import LARGE, draw_world
 
 from gossipbook.testing.cluster import unwrapping_groups
 from gossipbook.testing.determinism import run_deterministically
@@ -29,7 +29,8 @@ EPISODES = {
     episodes.partition: 1,
 }
 MANY_KEYS_SHARE = 0.2
-LIMIT_S = 24 * episodes.HOUR_S
+LIMIT_S = 7 * episodes.WEEK_S
+"""Ends a life whose shielded tasks outlast the limit of its network."""
 
 
 def play_life(seed, *, size=None):
@@ -48,6 +49,10 @@ def draw_plot(draw, world):
     plot += [episodes.partition, weighted(draw, EPISODES)]
     if draw.random() < MANY_KEYS_SHARE:
         plot.append(episodes.many_keys)  # last, since it makes every later join expensive
+    elif world.size < LARGE and draw.random() < 0.5:  # with enough links, nobody waits for weeks
+        plot.append(episodes.weeks_apart)
+    else:
+        plot += [episodes.shift, weighted(draw, EPISODES)]
     return plot
 
 
@@ -59,10 +64,9 @@ def play(plot, world, seed=0):
         async with trio.open_nursery() as nursery:
             network = Network(world, nursery, timeline, random.Random(seed))
             try:
-                for episode in [episodes.founding, *plot]:
-                    timeline.add(f"episode: {episode.__name__}")
-                    await episode(network)
-                    await network.judge.check(network.regulars)
+                with network.time_limit:
+                    await _play_episodes(network, [episodes.founding, *plot])
+                assert not network.time_limit.cancelled_caught, "the life never ends"
             finally:
                 for machine in network.machines:
                     if machine.is_up:
@@ -76,3 +80,10 @@ def play(plot, world, seed=0):
         error.add_note(f"{world}\n{timeline}")
         raise
     return counts + Counter(f"episodes of {episode.__name__}" for episode in plot)
+
+
+async def _play_episodes(network, plot):
+    for episode in plot:
+        network.timeline.add(f"episode: {episode.__name__}")
+        await episode(network)
+        await network.judge.check(network.regulars)

@@ -4,6 +4,8 @@ Every story can be survived: two regulars are never behind NAT, and a regular mo
 while the others run and can reach each other.
 """
 
+from functools import partial
+
 import trio
 from campaigns.autopilot.world import weighted
 from campaigns.open.judge import MARKET, RESTING
@@ -17,11 +19,14 @@ from gossipbook.log.entry import NO_ENTRY, sign_entry
 from gossipbook.replica.stored import Write
 
 HOUR_S = 3_600
+WEEK_S = 7 * 24 * HOUR_S
 ABSENCES_S = {2: 3, 20: 3, 90: 3, 300: 1}
 PARTITIONS_S = {20: 20, 100: 50, 250: 20, 900: 7, 2 * HOUR_S: 2}
 """Durations, with their weights. An idle peer's hour costs over a second of CPU time."""
 PATIENCE_S = 8
 """How long a peer tries to place an order, where it need not succeed."""
+SPREAD_S = 40
+"""The time for a new address to spread, and for the links to it to become lasting."""
 PAST_KEYS = 250
 """Their heads take over a second on a narrow line."""
 
@@ -61,24 +66,24 @@ async def turnover(network):
     await network.retire(laptop)
 
 
-async def sleep(network):
+async def sleep(network, *, for_weeks=False):
     sleeper = network.draw.choice(network.regulars)
     network.timeline.add("falls asleep", sleeper.index)
     network.lines.unpowered.add(sleeper.address.encode())
     sleeper.sleep(stops_clock=network.draw.random() < 0.7)
-    await _absence(network, sleeper)
+    await _absence(network, sleeper, for_weeks=for_weeks)
     network.timeline.add("wakes up", sleeper.index)
     network.lines.unpowered.discard(sleeper.address.encode())
     sleeper.wake()
 
 
-async def restart(network):
+async def restart(network, *, for_weeks=False):
     draw = network.draw
     machines = draw.sample(network.regulars, draw.choice([1, 2, len(network.regulars)]))
     await _persist()
     for machine in machines:
         await network.stop(machine)
-    await _absence(network, *machines)
+    await _absence(network, *machines, for_weeks=for_weeks)
     for machine in machines:
         await trio.sleep(draw.uniform(0, 2))
         await network.start(machine)
@@ -94,7 +99,37 @@ async def move(network, machine=None):
     await network.start(machine)
 
 
-async def lost_store(network):
+async def shift(network):
+    """Two regulars restart, and the first gets the second's address, as from a DHCP pool. The
+    second gets the first's, or another. A third regular stays where both can dial it.
+    """
+    draw = network.draw
+    if len(network.regulars) < 3:
+        await _add_regular(network, staying=network.regulars)
+    await trio.sleep(SPREAD_S)
+    staying = draw.choice([regular for regular in network.regulars if regular.is_dialable])
+    first, second = movers = draw.sample(network.others(staying), 2)
+    for machine in movers:
+        await network.stop(machine)
+    first.address, second.address = second.address, first.address
+    if draw.random() < 0.7:
+        old, second.address = second.address, network.new_address()
+        network.free(old)
+    for machine in movers:
+        await trio.sleep(draw.choice([1, 20]))
+        await network.start(machine)
+    await trio.sleep(SPREAD_S)
+
+
+async def weeks_apart(network):
+    """Some regulars are absent until they are long gone."""
+    brief_partition = partial(partition, duration_s=20)
+    episode = weighted(network.draw, {brief_partition: 3, lost_store: 3, sleep: 1, restart: 1})
+    await trio.sleep(SPREAD_S)
+    await episode(network, for_weeks=True)
+
+
+async def lost_store(network, *, for_weeks=False):
     """A regular returns with its key alone, and often a visitor reaches it first. If the others
     can dial it, it may name nobody, or its first contact, which may have left.
     """
@@ -103,7 +138,7 @@ async def lost_store(network):
     await network.stop(machine)
     machine.disk.wipe()
     network.timeline.add("loses its store", machine.index)
-    await _absence(network, machine)
+    await _absence(network, machine, for_weeks=for_weeks)
     choices = [addresses(network.others(machine))]
     if machine.is_dialable:
         choices += [[], machine.contacts]
@@ -115,7 +150,7 @@ async def lost_store(network):
         await network.retire(visitor)
 
 
-async def partition(network, duration_s=None):
+async def partition(network, duration_s=None, *, for_weeks=False):
     """One regular or half of them are cut off. Both sides trade, and one has visitors."""
     draw, size = network.draw, len(network.regulars)
     half = size // 2
@@ -128,6 +163,8 @@ async def partition(network, duration_s=None):
     for machine in (apart[0], network.others(*apart)[0]):
         with trio.move_on_after(PATIENCE_S):
             await network.judge.trade(machine)
+    if for_weeks:
+        await pass_weeks(network)
     await trio.sleep(duration_s * draw.uniform(0.4, 0.6))
     if draw.random() < 0.3:
         await network.stop(machine := draw.choice(network.regulars))
@@ -175,9 +212,20 @@ async def _persist():
     await trio.sleep(1)
 
 
-async def _absence(network, *absent):
+async def _absence(network, *absent, for_weeks):
+    if for_weeks:
+        await pass_weeks(network)
     await _visits(network, network.others(*absent), network.draw.choice([0, 0, 3]))
     await trio.sleep(weighted(network.draw, ABSENCES_S) * network.draw.uniform(0.7, 1.3))
+
+
+async def pass_weeks(network):
+    """Wait until the addresses of the absent have lapsed, skip weeks, and let each fail again."""
+    config = network.world.config
+    backoff_s = config.dial_backoff_limit_us / 1e6
+    await trio.sleep(config.forget_after_failures * backoff_s)
+    network.skip(network.draw.uniform(1.1, 6) * WEEK_S)
+    await trio.sleep(2 * backoff_s)
 
 
 async def _visits(network, among, count):

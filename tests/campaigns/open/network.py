@@ -21,6 +21,8 @@ WRITE_S = 0.002
 CHECKPOINT_EVERY = 64
 """So few that newcomers need a state sync."""
 REUSED_SHARE = 0.25
+LIMIT_S = 86_400
+"""The longest life, without the time that it skips."""
 
 
 class Ending(Enum):
@@ -39,6 +41,7 @@ class Network:
     def __init__(self, world, nursery, timeline, draw):
         self.world, self.timeline, self.draw = world, timeline, draw
         self.lines = _PoweredNetwork(seed=draw.getrandbits(32), link=world.link)
+        self.time_limit = trio.move_on_at(LIMIT_S)
         self.counts = Counter()
         self.judge = Judge(timeline, self.counts)
         self.machines, self._free_addresses = [], []
@@ -74,6 +77,12 @@ class Network:
 
     def free(self, address):
         self._free_addresses.append(address)
+
+    def skip(self, seconds):
+        """Move all clocks ahead. To the running peers, that is a pause."""
+        self.timeline.add(f"{seconds:.0f} s are skipped")
+        self.time_limit.deadline += seconds
+        trio.lowlevel.current_clock().jump(seconds)
 
     async def start(self, machine, *, contacts=None, rejoin=False):
         """Start a peer. Without ``contacts``, it names those that are usual in this world."""

@@ -28,6 +28,7 @@ LATER_FAULTS = {
     94723494375: "a laptop's only contacts are too busy to send it any address",
     94723494437: "a peer moves to a past visitor's address, which nobody then passes on",
     94723494559: "a dial fails just after its peer has dialled in, whose address turns dormant",
+    2265: "two sites that were apart for weeks dial each other only every ten minutes",
 }
 
 
