@@ -98,3 +98,38 @@ def test_only_a_peer_with_few_links_that_nobody_dials_asks_for_addresses(dialled
             outputs += peer.receive(link.id, ping())
         outputs += peer.handle(TimerFired())
     assert (Peers(()) in sent_messages(outputs, Peers)) == asks
+
+
+def throttled_peer(numbers):
+    """Return a linked peer at which the addresses with these numbers have often failed."""
+    peer = Peer()
+    peer.link(1, 2, b"server", dialled=True)
+    peer.receive(1, dead_addresses(numbers))
+    for number in [*numbers] * 10:
+        peer.handle(DialFailed(b"dead%d" % number))
+    return peer
+
+
+def offer(peer, number):
+    """Return the number of dials that an offered address causes. They fail."""
+    dials = outputs_of(peer.handle(Learn(b"dead%d" % number, key(number).peer_id)), Dial)
+    for dial in dials:
+        peer.handle(DialFailed(dial.address))
+    return len(dials)
+
+
+def test_offered_address_skips_backoff_and_throttle_but_not_with_each_repetition():
+    peer = throttled_peer(range(10, 20))
+    assert [offer(peer, 10) for _ in range(3)] == [1, 0, 0]
+
+
+def test_flood_of_offers_causes_eight_dials():
+    peer = throttled_peer(range(10, 20))
+    assert sum(offer(peer, number) for number in range(10, 60)) == 8
+
+
+def test_untried_address_precedes_failing_ones_in_a_small_book():
+    peer = throttled_peer(range(10, 22))
+    dials_of(peer, [], seconds=45)
+    outputs = peer.receive(1, dead_addresses([30]))
+    assert b"dead30" in dials_of(peer, outputs, seconds=150)[:2]
