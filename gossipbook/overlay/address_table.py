@@ -53,13 +53,15 @@ class AddressTable:
         """Apply the table above, and return the address's record if the peer now holds it. The
         addresses of the ``kept`` peers are never abandoned.
         """
-        old, held = self.by_peer.get(peer_id), self.by_address.get(address)
-        if old is not None and old is held:
-            return held
-        if peer_id == self._own_id:
+        old = self.by_peer.get(peer_id)
+        if old is not None:
+            if old.address == address:
+                return old
+            if source is Source.GOSSIP and old.is_reachable:
+                return None
+        elif peer_id == self._own_id:
             return None
-        if source is Source.GOSSIP and old is not None and old.is_reachable:
-            return None
+        held = self.by_address.get(address)
         if held is None:
             frees_place = old is not None and not old.bootstrap
             has_room = frees_place or len(self.by_address) < self._limit
