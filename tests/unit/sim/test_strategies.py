@@ -6,12 +6,13 @@ import sys
 import warnings
 from decimal import Decimal
 from pathlib import Path
+from textwrap import indent
 from typing import ClassVar
 
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import Bundle, run_state_machine_as_test
+from hypothesis.stateful import Bundle, rule, run_state_machine_as_test
 from support.programs import run_python
 from support.repetition import repeated
 
@@ -333,3 +334,50 @@ def test_machine_may_use_the_name_peers_otherwise(peers) -> None:
     with warnings.catch_warnings(record=True, action="always") as shown:
         type("Two", (ClusterMachine,), {"peers": peers, "peer_count": 2})()
     assert shown == []
+
+
+@pytest.mark.long
+def test_pasted_report_fails_with_the_bug_and_passes_without_it() -> None:
+    class Bot(ClusterMachine):
+        bot_peers = (1,)
+        has_bug = True
+
+        def bot_turn(self) -> None:
+            self.cluster.submit(1, gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1))
+
+        def calm(self) -> None:
+            super().calm()
+            assert not (self.has_bug and self.cluster.peers[1].trades("MARKET-0")), "the bug"
+
+    with pytest.raises(AssertionError, match="the bug") as raised:
+        run_state_machine_as_test(Bot, settings=settings(short, phases=[Phase.generate]))
+    report = "\n".join(raised.value.__notes__)
+    printed = re.search(r"(?s)from decimal.*state\.teardown\(\)", report)[0]
+    names = {"Bot": Bot}
+    exec(f"def test():\n{indent(printed, '    ')}", names)
+    with pytest.raises(AssertionError, match="the bug"):
+        names["test"]()
+    Bot.has_bug = False
+    names["test"]()
+
+
+@pytest.mark.long
+def test_printed_imports_suffice_for_every_kind_of_step() -> None:
+    steps, names = [], {}
+
+    class Recorder(ClusterMachine):
+        @rule(step=strategies._next_steps())
+        def play(self, step) -> None:
+            steps.append(step)
+            super().play(step)
+
+    run_state_machine_as_test(Recorder, settings=settings(short, max_examples=20))
+    exec(strategies._STEP_IMPORTS, names)
+    assert strategies.Calm() in steps
+    assert eval(repr(steps), names) == steps
+
+
+def test_pasted_steps_need_no_trade() -> None:
+    state = ClusterMachine()
+    state.play(step=strategies.RunFor(10))
+    state.teardown()
