@@ -8,13 +8,11 @@ import logging
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from functools import lru_cache
 from io import StringIO
-from traceback import walk_stack
-from types import FrameType
 from typing import Any
 
-from gossipbook.testing.activity import Activity, package_of
+from gossipbook.sim.activity import hypothesis_calls
+from gossipbook.testing.activity import Activity
 from gossipbook.testing.timeline import Timeline
 
 SKIPS_EXPLAIN_FROM = (6, 175)
@@ -26,19 +24,16 @@ def as_example(timeline: Timeline) -> Iterator[bool]:
     """Wrap a run, and yield whether it is an example. If so, it shares its test's ``Activity``, and
     reports each program's fills, rollbacks and lost fills as events.
     """
-    if sys.modules.get("hypothesis") is None:  # it may not even be installed
+    activity = Activity.of_current_test()
+    if activity is None:
         yield False
         return
-    from hypothesis import __version_info__, assume, currently_in_test_context, event, settings
+    from hypothesis import __version_info__, assume, event
 
-    if not currently_in_test_context():
-        yield False
-        return
-    calls = [frame for frame, _ in walk_stack(sys._getframe()) if package_of(frame) == "hypothesis"]
     if __version_info__ >= SKIPS_EXPLAIN_FROM:
         # The explain phase would repeat a failure 100 times for each part of its schedule.
-        assume(all(call.f_code.co_name != "explain" for call in calls))
-    timeline.activity = _activity_of(calls[-1], settings().max_examples)
+        assume(all(call.f_code.co_name != "explain" for call in hypothesis_calls()))
+    timeline.activity = activity
     with _suspend_tracer(), _own_log():
         yield True
     for index, counts in sorted(timeline.counts.items()):
@@ -55,12 +50,6 @@ def _describe_count(count: int) -> str:
     if count == 0:
         return "none"
     return "1 to 9" if count < 10 else "10 or more"
-
-
-@lru_cache(maxsize=1)
-def _activity_of(test: FrameType, examples: int) -> Activity:
-    """Identify a test by its outermost call of Hypothesis, which has no hook for a test's start."""
-    return Activity(examples)
 
 
 def _suspend_tracer() -> ExitStack:

@@ -20,8 +20,9 @@ from typing import Any
 
 from trio.lowlevel import current_clock, currently_ki_protected
 
+from gossipbook.sim.activity import package_of
 from gossipbook.sim.advice import advise
-from gossipbook.testing.activity import current_program, package_of, program_line
+from gossipbook.testing.activity import current_program, program_line
 from gossipbook.util.printing import print_to_stderr
 
 STALL_S = 5.0
