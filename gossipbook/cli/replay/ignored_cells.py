@@ -4,14 +4,19 @@ Exported tables repeat an order's side and price in its cancel. A cell that only
 replayed loses nothing, so only one that says something else counts as ignored.
 """
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from gossipbook.cli.replay.ignored_columns import possible_amendments
 from gossipbook.cli.replay.table_columns import Table
 from gossipbook.cli.replay.table_numbers import Numbers
-from gossipbook.cli.replay.table_rows import OTHER_ORDER, WHOLE_CANCEL, Column, Row
+from gossipbook.cli.replay.table_rows import OTHER_ORDER, WHOLE_CANCEL, Column, Request, Row
 from gossipbook.cli.replay.table_words import Traits, contrary_columns, is_blank, is_outcome
 from gossipbook.errors import UsageError
+
+_AMOUNT = re.compile(r"\D{0,4}\d[\d\s.,']*\D{0,5}")
+"""A number in any notation, perhaps with a currency."""
 
 
 class _Order(NamedTuple):
@@ -23,9 +28,10 @@ class _Order(NamedTuple):
 class IgnoredCells:
     """Follows the orders of one symbol, whose rows it must be given in order."""
 
-    def __init__(self, table: Table, numbers: Numbers) -> None:
+    def __init__(self, table: Table, requests: Sequence[Request], numbers: Numbers) -> None:
         self._table, self._numbers = table, numbers
         self._orders: dict[str, _Order] = {}
+        self._possible_amendments = possible_amendments(table, requests)
 
     def of_new(self, order_id: str, row: Row, traits: Traits) -> Iterator[tuple[Column, str]]:
         """Yield the column of each ignored cell of a new order, and the reason."""
@@ -46,6 +52,8 @@ class IgnoredCells:
         table, order = self._table, self._orders[order_id]
         for column in contrary_columns(row, table.words, {**order.traits, "action": action}):
             yield column, OTHER_ORDER
+        if action == "amend":
+            yield from self._new_amounts(order, row)
         for column, reason in ((table.price, OTHER_ORDER), (table.quantity, WHOLE_CANCEL)):
             if is_blank(column.text(row)):
                 continue
@@ -53,6 +61,23 @@ class IgnoredCells:
                 order.stated_in[column] = row
             elif not self._is_equal(column, row, order.stated_in[column]):
                 yield column, reason
+
+    def _new_amounts(self, order: _Order, row: Row) -> Iterator[tuple[Column, str]]:
+        """Yield the ignored columns with another number for an amount that an amendment keeps."""
+        amounts = {"price": self._table.price, "quantity": self._table.quantity}
+        for column, fields in self._possible_amendments.items():
+            text = column.text(row)
+            kept = [field for field in fields if self._keeps(order, amounts[field], row, text)]
+            if kept and _AMOUNT.fullmatch(text):
+                heads = " or ".join(str(amounts[field]) for field in kept)
+                result = f"the amendment keeps its {' and '.join(kept)}"
+                yield column, f"{result}; write a new one in column {heads}"
+
+    def _keeps(self, order: _Order, amount: Column, row: Row, ignored_text: str) -> bool:
+        """Return whether a row leaves an amount as it is, although the ignored text differs."""
+        before = order.stated_in[amount]
+        is_unchanged = is_blank(amount.text(row)) or self._is_equal(amount, row, before)
+        return is_unchanged and ignored_text != amount.text(before)
 
     def _is_equal(self, column: Column, row: Row, other: Row) -> bool:
         try:

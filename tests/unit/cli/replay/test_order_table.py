@@ -592,3 +592,49 @@ def test_fix_status_is_ignored_if_it_would_make_a_row_invalid(replay: Replay) ->
     rows = "1,buy,limit,10,2,NEW\n1,buy,market,MKT,2,REPLACED\n"
     assert replay(f"id,side,type,price,qty,status\n{rows}").status == 2
     assert replay(f"id,side,type,price,qty,ordStatus\n{rows}").rows("bids") == ["1 10 2"]
+
+
+@pytest.mark.parametrize(
+    ("heads", "rows", "is_named"),
+    [
+        ("Item", "TEA JAM", True),
+        ("Item", "7203 6758 7203", True),
+        ("Item", "1 2 3", False),
+        ("Item", "TEA TEA", False),
+        ("Item", "09:30 09:30 09:31", False),
+        ("Item,symbol", "ann,TEA bob,TEA", False),
+        ("order_ref", "a b", False),
+    ],
+)
+def test_ignored_column_that_may_have_symbols_warns_of_one_book(
+    replay: Replay, heads: str, rows: str, is_named: bool
+) -> None:
+    outcome = replay(bids(heads, rows))
+    assert len(outcome.reports) == 1
+    warning = "t.csv: all rows share one book; if column 'Item' has symbols, name it 'symbol'"
+    assert re.findall(".*one book.*", outcome.stderr) == ([warning] if is_named else [])
+
+
+@pytest.mark.parametrize(
+    ("head", "first_cell", "amendment", "kept"),
+    [
+        ("new_price", "", "30,2,20", ["price"]),
+        ("new_price", "30", ",1,20", ["price"]),
+        ("NewQty", "0", "30.0,2,1", ["quantity"]),
+        ("neu", "", "30,2,20", ["price and quantity"]),
+        ("new_price", "", "20,2,20", []),
+        ("new_price", "", "30,1,30", []),
+        ("old_price", "", "20,2,30", []),
+        ("updated", "1000", "30,1,1001", []),
+        ("note", "", "30,1,too large", []),
+    ],
+)
+def test_ignored_amount_of_an_amendment_warns_of_what_is_kept(
+    replay: Replay, head: str, first_cell: str, amendment: str, kept: list[str]
+) -> None:
+    outcome = replay(
+        f"action,id,side,price,qty,{head}\nnew,1,sell,30,2,{first_cell}\namend,1,sell,{amendment}\n"
+    )
+    assert outcome.status == 0
+    warning = f"line 3: column '{head}' is ignored: the amendment keeps its (.*); write"
+    assert re.findall(warning, outcome.stderr) == kept
