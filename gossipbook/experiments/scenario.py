@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from gossipbook.errors import UsageError
+from gossipbook.experiments.measures import is_range
 from gossipbook.experiments.python_values import MOST_RUNS, Converter, takes_function
 from gossipbook.experiments.worlds import module_of
 from gossipbook.experiments.worlds._settings import PARAMS, SWITCHES
@@ -354,6 +355,8 @@ def _checked(world: str, name: str, value: Any) -> Any:
         raise ScenarioError(f"{name} = {value!r}; give a list of tables, and vary it with `cases`")
     if type(default) is float and type(value) is int:
         return float(value)
+    if is_range(name) and type(value) in (int, float) and type(default) not in (int, float):
+        return [value, value]
     if default is not ... and type(value) is not type(default):
         raise ScenarioError(f"{name} = {value!r}; give a value such as {default!r}")
     return value

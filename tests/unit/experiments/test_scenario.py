@@ -177,3 +177,15 @@ def test_selected_case_must_use_only_the_settings_that_no_other_has() -> None:
     cases = [{"case": "ring", "topology": "ring"}, {"case": "overlay", "levels": 5}]
     selected = from_mapping({"degree": 6, "cases": cases}).with_cases(["overlay"])
     assert selected.given == [("case", "overlay"), ("levels", 5)]
+
+
+@pytest.mark.parametrize("name", ["link.latency_ms", "disk_ms", "between.0.latency_ms"])
+def test_one_number_for_a_range_is_a_constant_delay(name: str) -> None:
+    scenario = from_mapping({name: 40})
+    assert scenario.settings[name] == [40, 40]
+    swept = with_set_options(scenario, [f"{name}=0.5,[1,2]"])
+    assert [settings[name] for settings in swept.combinations()] == [[0.5, 0.5], [1, 2]]
+
+
+def test_delay_stays_one_number_in_a_harness_that_takes_no_range() -> None:
+    assert from_mapping({"world": "runaway", "disk_ms": 3.0}).settings["disk_ms"] == 3.0
