@@ -145,6 +145,26 @@ def test_error_that_all_runs_share_ends_the_study_at_the_first(body, changes, ca
     assert "2 of 4 runs" not in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("changes", "cause"),
+    [
+        ({"link.loss": 30}, "from 0 to 1"),
+        ({"gossip.fanout": "many"}, "fanout"),
+        ({"at": [{"s": 0, "do": "splt"}]}, "use one of split"),
+        ({"watch": ["weather"]}, "unknown watcher"),
+    ],
+)
+def test_invalid_setting_of_all_runs_ends_the_study_at_the_first(changes, cause, capsys):
+    with pytest.raises(gb.UsageError, match=f"(?s)^4 runs are missing.*{cause}"):
+        run(load={"seconds": 0.1}, seeds=2, sweep={"peers": [2, 3]}, **changes)
+    assert "2 of 4 runs" not in capsys.readouterr().err
+
+
+def test_invalid_link_of_one_run_does_not_end_the_others():
+    with pytest.raises(gb.UsageError, match=r"^1 run is missing"):
+        run(peers=2, follow=1, sweep={"link.loss": [30, 0]})
+
+
 def test_invalid_measure_of_one_function_does_not_end_the_runs_of_another():
     Path("ideas.py").write_text("def bad(*_): return {'seed': 1}\ndef good(*_): return {'x': 1}")
     with pytest.raises(gb.UsageError, match=r"^1 run is missing"):
