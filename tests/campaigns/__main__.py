@@ -1,7 +1,8 @@
 """Runs campaigns: ``python -m tests.campaigns ledger byzantine --minutes 10``.
 
 Progress is saved after each seed, so the next run resumes. The first failure ends the run with exit
-code 1, and prints the command that replays it.
+code 1, and prints the command that replays it. A campaign that gets no turn fails the run too.
+The first seed is random, and no seed that has passed is played again.
 """
 
 import argparse
@@ -18,7 +19,7 @@ from secrets import randbits
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
 import conftest  # noqa: F401  (makes Hypothesis's draws depend on the seed alone)
-from campaigns.table import CAMPAIGNS, GROUPS
+from campaigns.table import CAMPAIGNS, GROUPS, RELEASE_OPTIONS, USUAL_RELEASE_OPTIONS
 
 PROGRAM = "python -m tests.campaigns"
 OWN_OPTIONS = {
@@ -53,8 +54,9 @@ def main(arguments: list[str] | None = None) -> int:
         return 1
     for run in runs:
         counts = ", ".join(f"{name} {count:,}" for name, count in sorted(run.counts.items()))
-        print(f"{run.name}: no failure in {counts}" if counts else f"{run.name}: not reached")
-    return 0
+        verdict = f"no failure in {counts}" if run.is_reached else "not reached; allow more time"
+        print(f"{run.name}: {verdict}")
+    return 0 if all(run.is_reached for run in runs) else 1
 
 
 def take_turns(runs: list["Run"], count: int | None, minutes: float | None) -> None:
@@ -80,6 +82,9 @@ class Run:
         self.seed = saved.get("seed", 1_000 + randbits(40))  # CI uses the seeds from 0 up
         self.counts = Counter(saved.get("counts"))
         self.done = saved.get("done", 0)  # towards the count of an unfinished command
+        if options.release:  # earlier seeds may have been played on other code
+            self.counts, self.done = Counter(), 0
+        self.is_reached = bool(options.count) and self.done >= options.count
         self.spent_s = 0.0
 
     def advance(self, count: int | None, minutes: float | None) -> None:
@@ -94,6 +99,7 @@ class Run:
         self.save()
 
     def play(self, seed: int, count: int | None, minutes: float | None) -> Counter[str]:
+        self.is_reached = True
         offered = vars(self.options) | {"seed": seed, "count": count, "minutes": minutes}
         names = signature(self.campaign.play).parameters
         given = {name: offered[name] for name in names if offered[name] is not None}
@@ -124,10 +130,16 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, help="start no further seed after this time")
     parser.add_argument("--seed", type=int, help="play only this seed, and save no progress")
     parser.add_argument("--state", type=Path, default="soak-state", help="folder for the progress")
+    parser.add_argument("--release", action="store_true", help="play as much as a release needs")
     for option, (kind, text) in OWN_OPTIONS.items():
         parser.add_argument(f"--{option}", type=kind, help=text)
     options = parser.parse_args(arguments)
     options.names = [*{name: None for word in options.names for name in GROUPS.get(word, [word])}]
+    if options.release:
+        if len(options.names) > 1:
+            parser.error("--release takes one campaign; make release-check plays them all")
+        flags = RELEASE_OPTIONS.get(options.names[0], USUAL_RELEASE_OPTIONS)
+        parser.parse_args([*options.names, *flags.split()], options)
     is_single = options.seed is not None or options.replay is not None
     limits = [limit for limit in (options.count, options.minutes) if limit is not None]
     if not is_single and min(limits, default=-1) < 0:

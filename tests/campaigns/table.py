@@ -61,3 +61,21 @@ CAMPAIGNS = IN_PROCESS | {
     "year": Campaign("e2e.year:play_year", "an upgrade, then incidents that need an operator"),
 }
 GROUPS = {"simulator": SIMULATOR, "in-process": IN_PROCESS}
+
+USUAL_RELEASE_OPTIONS = "--minutes 0.25"
+RELEASE_OPTIONS = {
+    "open": "--minutes 15",  # the README's network
+    "year": "--minutes 5",
+    "network": "--minutes 2",
+    "autopilot": "--minutes 2",
+    "measures": "--minutes 1",
+    "byzantine": "--minutes 1",
+    "fuzz": "--count 150000",
+    "crash": "--count 100",
+    "schedules": "--count 1 --size 25",
+    "black-box": "--count 1 --size 25",  # a smaller seed has no runaway bot
+    **{name: "--count 1 --size 10" for name in CAMPAIGNS if name.startswith("black-box-")},
+}
+"""How much of a campaign the release check plays. One that is not listed gets the usual options.
+Any time limit allows one whole seed.
+"""
