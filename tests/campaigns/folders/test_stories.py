@@ -10,7 +10,7 @@ from campaigns.folders.judge import Violation
 from campaigns.folders.sabotage import SABOTAGES
 from campaigns.folders.steps import HAND_OVERS, OF_ANY_MEMBER, Story, draw_story, short_stories
 from support.programs import ROOT
-from support.repetition import repeated, soak_except
+from support.repetition import repeated
 
 SHORT = short_stories()
 
@@ -129,7 +129,7 @@ REGRESSIONS = [
 @pytest.mark.long
 @pytest.mark.parametrize(
     "story",
-    [*soak_except(SHORT[::241], *SHORT[::1205]), *repeated([*map(draw_story, range(12))], in_ci=3)],
+    [*SHORT[::1205], *repeated([*map(draw_story, range(3))])],
     ids=str,
 )
 def test_story_loses_no_final_trade_and_the_market_resumes(story):

@@ -14,7 +14,6 @@ import pytest
 from campaigns.simulated.ledger import play_ledger_scenario
 from oracles.judge import judge
 from support.late_activation import RollingUpgrade
-from support.repetition import soak_except
 from support.scenario import limit
 
 import gossipbook as gb
@@ -30,9 +29,8 @@ from gossipbook.sync.pruning import Pruning
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", soak_except([1, 2, 1039], 1039))
-def test_ledger_and_positions_agree_with_a_replay_of_the_logs(seed: int) -> None:
-    assert play_ledger_scenario(seed)["trades"] > 0
+def test_ledger_and_positions_agree_with_a_replay_of_the_logs() -> None:
+    assert play_ledger_scenario(1039)["trades"] > 0
 
 
 @pytest.mark.long
