@@ -8,6 +8,7 @@ Modules, in reading order::
     the driver's disk tasks     writer.py, ledger_io.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
+    saying why they wait        wait_notices.py, wait_causes.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
                                 continuation_notices.py
     private addresses           address_advice.py

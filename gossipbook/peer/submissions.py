@@ -70,6 +70,10 @@ class Submissions:
     def __len__(self) -> int:
         return len(self._calls)
 
+    @property
+    def oldest_token(self) -> int | None:
+        return next(iter(self._calls), None)
+
     def paused(self) -> list[Submit]:
         """Return the requests that wait to be repeated, and so are in no queue of the protocol."""
         return [call.request for call in self._calls.values() if call.paused_by is not None]

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.trio
         ("127.0.0.1:7000", False, 0),
     ],
 )
-async def test_lan_is_advised_once_for_each_outage(
+async def test_lan_is_advised_once_for_each_outage_in_which_a_call_waits(
     autojump_clock, caplog, address, discovers, count
 ):
     network = gb.MemoryNetwork()
@@ -34,13 +34,16 @@ async def test_lan_is_advised_once_for_each_outage(
             peer.join(address)
             await trio.sleep(5)
             assert "--lan" not in caplog.text
-            await trio.sleep(25)
+            with trio.move_on_after(25):
+                await peer.wait_until_caught_up()
             assert caplog.text.count("--lan") == count
             async with gb.open_peer(GENESIS, keypair(2), transport=network.transport()) as other:
                 other.join(peer.address)
                 await trio.sleep(3)
                 assert inspection.lan_advice(peer) is None
-            await trio.sleep(25)
+            await trio.sleep(1)
+            with trio.move_on_after(25):
+                await peer.wait_until_caught_up()
             assert caplog.text.count("--lan") == 2 * count
 
 

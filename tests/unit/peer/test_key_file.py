@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from support.plain_market import lose_store
 from support.protocol_driver import key
 from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
@@ -126,6 +127,19 @@ async def test_refused_start_creates_nothing(terms, options, problem):
         async with Shop(**terms).open(ANN, **FILES | options):
             pass
     assert not list(Path().iterdir())
+
+
+@virtual_time
+async def test_store_without_its_key_is_refused_with_a_remedy_that_works():
+    async with Shop().open(ANN, **FILES):
+        Path("ann.key").unlink()
+    with pytest.raises(gb.StoreError, match=r"by moving ann\.db\* away") as refusal:
+        async with Shop().open(ANN, **FILES):
+            pass
+    assert "witness" not in str(refusal.value) and not Path("ann.key").exists()
+    lose_store(Path(), "ann")
+    async with Shop().open(ANN, **FILES) as ann:
+        assert await seconds_to_submit(ann) < 0.5
 
 
 def test_asyncio_takes_a_path_too():

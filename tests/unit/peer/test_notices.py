@@ -5,18 +5,18 @@ import json
 import logging
 import shutil
 import subprocess
-from contextlib import asynccontextmanager, contextmanager, redirect_stderr
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import get_args
-from unittest.mock import patch
 
 import pytest
 import trio
 from support.protocol_driver import key
 from support.task_backends import TaskTransport
 from support.trio_peers import drain_events
+from support.unconfigured import program_with
 from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
 import gossipbook as gb
@@ -43,16 +43,6 @@ def member(transport, name, *bootstrap, genesis=GENESIS, **options):
 
 def users_transport():
     return partial(TaskTransport, gb.MemoryNetwork())
-
-
-@contextmanager
-def program_with(stderr, handlers=()):
-    with (
-        redirect_stderr(stderr),
-        patch.object(logging.root, "handlers", [*handlers]),
-        patch.object(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()]),
-    ):
-        yield
 
 
 @asynccontextmanager

@@ -1,0 +1,151 @@
+"""Why a peer's calls wait, with the remedy. The first cause that applies is the answer::
+
+    who waits                            cause
+    any call that needs to catch up      a download is under way
+    a submission                         the peer cannot sign
+    any call that needs to catch up      its log is unconfirmed, it has no link, its clock is wrong,
+                                         or its links do not deliver
+    any call, or an unsealed command     the witnesses make no seals
+    a call with a reason of its own      that reason (``Waits.explaining``)
+    a submission                         the store or the witnesses are slow
+
+A call that merely awaits its time, such as the close of a market, has no cause.
+"""
+
+import logging
+import math
+
+import trio
+
+from gossipbook.consensus.witness_status import ONLINE_US
+from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
+from gossipbook.identity import short
+from gossipbook.overlay.dial_problems import dial_problems
+from gossipbook.peer import inspection
+from gossipbook.peer.address_advice import lan_advice
+from gossipbook.peer.peer import Peer
+from gossipbook.peer.waiting import NOTICE_S, Cause
+from gossipbook.peer_status import entries_ahead_and_behind
+from gossipbook.signing.guard import CHECK_ADDRESSES
+from gossipbook.signing.head_check import MAX_ADDRESSES_IN_ERROR
+
+DIAGNOSIS_S = ONLINE_US / 1e6
+"""How long an uncertain diagnosis is held back: a witness that has left seems online so long."""
+
+RECOVERY = Cause("recovery", "", patience_s=math.inf)
+"""The waits after a lost store announce themselves, even if no call waits."""
+
+UNDELIVERED = (
+    "this peer has not caught up, because its links have not delivered what they hold. Wait, check "
+    "this machine's connection, or join another peer"
+)
+
+SLOW_STORE = "an order waits for a write to the store, which has not returned; check the disk"
+
+BACKLOG = (
+    "an order waits until this peer's earlier ones are final; submit fewer orders, or check the "
+    "witnesses' connections"
+)
+
+
+class WaitCauses:
+    """Diagnoses the waits of one peer. It compares each look with the one before."""
+
+    def __init__(self, peer: Peer) -> None:
+        self._peer = peer
+        self._driver = peer._driver
+        self._protocol = peer.running
+        self._progress = self._current_progress()
+        self._progressed_s = -math.inf
+        self._oldest_token: int | None = None
+
+    def find(self) -> Cause | None:
+        """Return why the calls wait, or None if none waits for anything unusual."""
+        driver, protocol = self._driver, self._protocol
+        if driver.closing:
+            return None
+        if not (driver.waits.call_count or driver.submissions):
+            is_stalled = protocol.consensus.is_stalled
+            if is_stalled and protocol.replica.first_unsealed(protocol.own_id) is not None:
+                return self._stall()
+            return None
+        if not protocol.caught_up and (download := self._download()):
+            return download
+        if driver.submissions and (obstacle := protocol.submit_obstacle()):
+            return self._cannot_sign(obstacle)
+        needs_links = driver.waits.call_count and not protocol.freshness.has_all_seals
+        if needs_links and not protocol.caught_up:
+            return self._behind()
+        if protocol.consensus.is_stalled:
+            return self._stall()
+        return driver.waits.own_cause() or self._slow_submission()
+
+    def _download(self) -> Cause | None:
+        protocol, now_s = self._protocol, trio.current_time()
+        if (progress := self._current_progress()) != self._progress:
+            self._progress, self._progressed_s = progress, now_s
+        if now_s >= self._progressed_s + NOTICE_S / 2:
+            return None
+        if protocol.sync_progress is not None:
+            return Cause("download", str(protocol.sync_progress), log_level=None, repeats=True)
+        ahead = (entries_ahead_and_behind(link, protocol.replica)[0] for link in protocol.links)
+        held, missing = protocol.replica.entry_count, max(ahead, default=0)
+        text = f"catching up: {held:,} of about {held + missing:,} entries have arrived"
+        return Cause("download", text, log_level=logging.INFO, repeats=True) if missing else None
+
+    def _current_progress(self) -> object:
+        return self._protocol.replica.entry_count, self._protocol.sync_progress
+
+    def _cannot_sign(self, obstacle: GossipbookError) -> Cause:
+        if isinstance(obstacle, OwnHeadUnconfirmed):
+            if self._protocol.awaits_only_recovery:
+                return RECOVERY
+            if not self._protocol.is_linked:
+                return self._outage(str(obstacle))
+        return Cause(type(obstacle).__name__, str(obstacle))
+
+    def _behind(self) -> Cause:
+        protocol = self._protocol
+        obstacle = protocol.submit_obstacle()
+        if isinstance(obstacle, OwnHeadUnconfirmed | ClockError):
+            return self._cannot_sign(obstacle)
+        if protocol.recovery_wait.has_countdown:
+            return RECOVERY
+        if not protocol.is_linked:
+            problems = dial_problems(protocol.address_book, (), MAX_ADDRESSES_IN_ERROR)
+            details = "; ".join(problems) or "no address of another peer is known"
+            return self._outage(f"no peer answers: {details}. {CHECK_ADDRESSES}")
+        if stuck := inspection.second_history(self._peer):
+            return Cause("second history", stuck)
+        return Cause("behind", inspection.missing_handovers(self._peer) or UNDELIVERED)
+
+    def _outage(self, text: str) -> Cause:
+        """Add what else may help a peer without a link: discovery, and whom to call."""
+        protocol = self._protocol
+        if advice := lan_advice(self._driver):
+            text += f". Or, {advice}"
+        if protocol.replica.has_witnesses and not protocol.sole_witness.is_this_peer:
+            text += f". Meanwhile, {self._stall().text}"
+        return Cause("outage", text)
+
+    def _stall(self) -> Cause:
+        """Consensus has logged the stall, and has waited ten seconds before that."""
+        stall, names = self._protocol.consensus.witness_monitor.diagnose(), self._peer.all_names
+        seal = self._protocol.replica.sealed.number
+        is_explained = stall.cause not in ("unknown", "behind", "slow")
+        return Cause(
+            ("stall", seal) if self._protocol.is_linked else "outage",
+            stall.tell(lambda key: names.get(key, short(key))),
+            patience_s=0 if is_explained else DIAGNOSIS_S,
+            log_level=None,
+        )
+
+    def _slow_submission(self) -> Cause | None:
+        """Under load, some submission always waits. Only one that was there last time counts."""
+        token, before = self._driver.submissions.oldest_token, self._oldest_token
+        self._oldest_token = token
+        if token is None or token != before:
+            return None
+        if self._protocol.own.in_flight is not None:
+            return Cause("slow store", SLOW_STORE)
+        return Cause("backlog", BACKLOG) if self._protocol.replica.has_witnesses else None

@@ -1,0 +1,225 @@
+"""A call that has waited for about ten seconds says why, once: each call against each obstacle."""
+
+import io
+import logging
+import re
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import pairwise
+
+import pytest
+import trio
+from support.protocol_driver import key
+from support.shop import ANN, BOB, ORDER
+from support.unconfigured import program_with
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+
+pytestmark = pytest.mark.long
+
+EPOCH_S = 1_800_000_000
+
+
+class Town(AsyncExitStack):
+    """Bob runs. Only the peer that ``start_ann`` opens gives notices."""
+
+    def __init__(self, witnesses, link=None):
+        super().__init__()
+        keys = [key(number).peer_id for number in witnesses]
+        self.genesis = gb.Genesis("town", [gb.Market("TEA")], witnesses=keys)
+        self.network = gb.MemoryNetwork(seed=1, link=link or gb.Link(latency=0.01))
+        self.stderr = io.StringIO()
+
+    async def start(self, number, address, *contacts, skew_s=0, **options):
+        transport = self.network.transport(address)
+        transport._is_simulated = address != "ann"
+        options |= {"transport": transport, "bootstrap": contacts, "seed": 1}
+        options["clock"] = lambda: EPOCH_S + skew_s + trio.current_time()
+        return await self.enter_async_context(gb.open_peer(self.genesis, key(number), **options))
+
+    async def start_ann(self, contact="bob", **options):
+        return await self.start(ANN, "ann", contact, **options)
+
+    @property
+    def lines(self):
+        return self.stderr.getvalue().splitlines()
+
+
+@asynccontextmanager
+async def open_town(witnesses=(), *, handlers=(), link=None):
+    async with Town(witnesses, link) as town:
+        town.enter_context(program_with(town.stderr, handlers))
+        town.bob = await town.start(BOB, "bob", alone=True)
+        await town.bob.submit(ORDER)
+        yield town
+
+
+async def wrong_address(town):
+    return await town.start_ann("bop")
+
+
+async def own_address(town):
+    return await town.start_ann("ann")
+
+
+async def copied_key(town):
+    original = await town.start(ANN, "original", "bob")
+    await original.submit(ORDER)
+    return await town.start_ann()
+
+
+async def slow_clock(town):
+    await town.start(3, "cat", "bob")
+    return await town.start_ann(skew_s=-7_200)
+
+
+async def no_obstacle(town, **options):
+    ann = await town.start_ann(**options)
+    await trio.sleep(3)
+    return ann
+
+
+async def lost_link(town):
+    ann = await no_obstacle(town)
+    town.network.partition([ann])
+    await trio.sleep(20)
+    return ann
+
+
+async def full_disk(town):
+    store = gb.MemoryStore()
+    ann = await no_obstacle(town, store=store)
+    store.failing = True
+    return ann
+
+
+async def hanging_disk(town):
+    store = gb.MemoryStore()
+    ann = await no_obstacle(town, store=store)
+    store.write_s = 50
+    return ann
+
+
+CALLS = {
+    "caught up": lambda peer: peer.wait_until_caught_up(),
+    "submit": lambda peer: peer.submit(ORDER, retry=True),
+    "place": lambda peer: peer.place(ORDER, retry=True),
+    "bill": lambda peer: peer.bill("TEA"),
+    "closed": lambda peer: peer.wait_until_closed("TEA"),
+    "listed": lambda peer: peer.wait_until_listed("JAM"),
+}
+PLAIN_CALLS = "caught up", "submit"
+
+OBSTACLES = [
+    (wrong_address, CALLS, "'bop'.*Check the addresses"),
+    (own_address, CALLS, "running peer"),
+    (copied_key, CALLS, "another process uses this key; stop one"),
+    (slow_clock, ["caught up", "submit", "place"], "clock is .* behind.*NTP"),
+    (lost_link, ["caught up", "place", "closed"], "no peer answers: .*bob.*Check the addresses"),
+    (full_disk, ["submit", "place"], "free disk space"),
+    (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
+    (no_obstacle, ["listed"], "to list JAM.*check the symbol"),
+]
+TABLE = [
+    pytest.param(obstacle, call, witnesses, text, id=f"{obstacle.__name__}-{call}-{len(witnesses)}")
+    for obstacle, calls, text in OBSTACLES
+    for call in calls
+    for witnesses in ([], [BOB])
+    if witnesses or call in PLAIN_CALLS
+]
+
+
+async def notice_of(town, call, *arguments):
+    """Return the one line that a call causes, after checking its time."""
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(call, *arguments)
+        await trio.sleep(9)
+        assert not town.lines
+        await trio.sleep(6)
+        (line,) = town.lines
+        await trio.sleep(25)
+        assert town.lines == [line]
+        nursery.cancel_scope.cancel()
+    return line
+
+
+@pytest.mark.parametrize(("obstacle", "call", "witnesses", "text"), TABLE)
+@virtual_time
+async def test_waiting_call_names_its_obstacle_once(obstacle, call, witnesses, text):
+    async with open_town(witnesses) as town:
+        line = await notice_of(town, CALLS[call], await obstacle(town))
+    assert re.search(text, line)
+    assert witnesses or "witness" not in line
+
+
+@pytest.mark.parametrize("witnesses", [[], [BOB]])
+@pytest.mark.parametrize("obstacle", [row[0] for row in OBSTACLES])
+@virtual_time
+async def test_peer_at_which_nothing_waits_is_silent(obstacle, witnesses):
+    async with open_town(witnesses) as town:
+        await obstacle(town)
+        await trio.sleep(25)
+        assert not town.lines
+
+
+@virtual_time
+async def test_busy_peer_and_one_that_awaits_a_close_are_silent():
+    async with open_town([BOB]) as town:
+        ann = await town.start_ann(store=gb.MemoryStore(write_s=0.4))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ann.wait_until_closed, "TEA")
+            for _ in range(40):
+                await ann.submit(ORDER)
+            nursery.cancel_scope.cancel()
+        assert not town.lines
+
+
+@virtual_time
+async def test_own_fork_without_witnesses_advises_none():
+    async with open_town() as town:
+        original = await town.start(ANN, "original", "bob")
+        await original.submit([ORDER, ORDER])
+        ann = await town.start(ANN, "ann", alone=True)
+        await ann.submit(ORDER)
+        ann.join("bob")
+        await trio.sleep(10)
+        (line,) = town.lines
+    assert "YOUR KEY IS FORKED" in line and "approve" not in line and "sole witness" not in line
+
+
+@virtual_time
+async def test_approval_says_whom_it_awaits():
+    async with open_town([ANN, BOB]) as town:
+        ann, change = await no_obstacle(town), gb.ListMarket(gb.Market("JAM"))
+        line = await notice_of(town, lambda: ann.approve(change, wait=True))
+    assert "to list JAM is waiting" in line
+
+
+@virtual_time
+async def test_wait_for_peers_that_are_not_linked_says_so():
+    async with open_town() as town:
+        peers = [await town.start(ANN, "ann", alone=True), town.bob]
+        assert "all linked" in await notice_of(town, gb.wait_until_equal, peers)
+
+
+@virtual_time
+async def test_notice_is_logged_instead_if_logging_is_configured():
+    log = io.StringIO()
+    async with open_town(handlers=[logging.StreamHandler(log)]) as town:
+        ann = await own_address(town)
+        with trio.move_on_after(30):
+            await ann.wait_until_caught_up()
+        assert not town.lines and log.getvalue().count("nothing can be signed") == 1
+
+
+@virtual_time
+async def test_long_download_reports_its_progress_every_ten_seconds():
+    async with open_town(link=gb.Link(latency=0.01, bandwidth=4_000)) as town:
+        for _ in range(1_799):
+            await town.bob.submit(ORDER)
+        ann, began = await town.start_ann(), trio.current_time()
+        await ann.wait_until_caught_up()
+        pattern = r"gossipbook: catching up: ([\d,]+) of about 1,800 entries have arrived"
+        counts = [int(re.fullmatch(pattern, line)[1].replace(",", "")) for line in town.lines]
+        assert 2 < len(counts) <= (trio.current_time() - began) / 10
+        assert all(earlier < later for earlier, later in pairwise(counts))
