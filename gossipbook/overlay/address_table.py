@@ -94,7 +94,7 @@ class AddressTable:
         if self._is_in_doubt(held, claimant, source):
             held.is_expedited = True
         old = self.by_peer.get(claimant)
-        if source is Source.ITS_PEER and old is not None and not old.works:
+        if source is Source.ITS_PEER and old is not None and not (old.works or held.works):
             self._vacate(old)  # or two peers that have swapped addresses would block each other
 
     def _is_in_doubt(self, held: KnownPeer, claimant: PeerId, source: Source) -> bool:

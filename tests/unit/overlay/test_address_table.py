@@ -105,3 +105,11 @@ def test_table_stays_consistent_and_keeps_every_bootstrap_address(steps):
     assert all(known.peer_id == peer != b"own" for peer, known in table.by_peer.items())
     assert table.lapsed_count == sum(known.has_lapsed for known in records)
     assert table.unidentified_count == sum(known.peer_id is None for known in records)
+
+
+def test_peer_keeps_its_failing_address_if_the_one_that_it_claims_works_for_another():
+    table = new_table()
+    hold(table, b"linked", "worked")
+    table.claim(b"lasting", b"forwarded", Source.OUR_DIAL).record_failure(0, "")
+    assert table.claim(b"lasting", b"there", Source.ITS_PEER) is None
+    assert table.by_peer[b"lasting"].address == b"forwarded"
