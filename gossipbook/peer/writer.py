@@ -104,15 +104,14 @@ class Writer:
 
     @trio.lowlevel.enable_ki_protection
     async def bound_drain_if_cancelled(self) -> None:
-        """Run beside ``drain``, outside its shield. A cancellation also ends the tasks of a user's
-        store, whose writes may then never return. So from then on, each gets ``ABANDON_S``.
+        """Run beside ``drain``, outside its shield. A cancellation may end a task on which a
+        user's store relies, so that no write returns. From then on, each gets ``ABANDON_S``.
         """
         try:
             await self._stopped.wait()
-        except trio.Cancelled:
+        except trio.Cancelled:  # not passed on, or it would change how the block ends
             self._is_drain_bounded = True
             self._renew_deadline()
-            raise
 
     def _renew_deadline(self) -> None:
         if self._is_drain_bounded:

@@ -59,8 +59,11 @@ class OpenStore(Protocol):
 
         Raises WriteRolledBack if nothing was stored, and WriteUndecided if the outcome is not yet
         known. After WriteUndecided, call ``was_written`` before anything else. Cancellation takes
-        effect only before anything is written. A peer that is cancelled gives each remaining write
-        5 s when it closes, and then cancels it.
+        effect only before anything is written.
+
+        The tasks that ``open`` starts outlive a cancellation of the peer. Shield any other task
+        that a write relies on: ``submit`` awaits its write without a limit, and a cancelled peer
+        that closes waits 5 s for each.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:
