@@ -207,3 +207,11 @@ async def test_pause_takes_back_only_the_time_of_its_own_run():
             ann.running.expect_pauses(True)
             trio.lowlevel.current_clock().jump(4.5)
             assert 14 < await seconds_to_submit(ann) < 20
+
+
+@virtual_time
+async def test_store_with_own_entries_is_intact_although_it_has_no_address(store):
+    shop = Shop()
+    assert await run_for(1, shop.open(ANN, store=store, alone=True))
+    async with shop.open(VISITOR):
+        assert await run_for(1, shop.open(ANN, VISITOR, store=store, rejoin=True))
