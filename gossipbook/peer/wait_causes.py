@@ -19,14 +19,14 @@ import trio
 
 from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
-from gossipbook.identity import short
+from gossipbook.framework.interface import shown
+from gossipbook.identity import PeerId, short
 from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.waiting import NOTICE_S, Cause
 from gossipbook.peer_status import entries_ahead_and_behind
-from gossipbook.signing.guard import CHECK_ADDRESSES
 from gossipbook.signing.head_check import MAX_ADDRESSES_IN_ERROR
 
 DIAGNOSIS_S = ONLINE_US / 1e6
@@ -34,6 +34,12 @@ DIAGNOSIS_S = ONLINE_US / 1e6
 
 RECOVERY = Cause("recovery", "", patience_s=math.inf)
 """The waits after a lost store announce themselves, even if no call waits."""
+
+KEEPS_TRYING = "Check the addresses, or start those peers; this one keeps trying"
+
+NAME_A_PEER = (
+    "Name a running peer with another key (bootstrap, --join), or start one that dials this peer"
+)
 
 UNDELIVERED = (
     "this peer has not caught up, because its links have not delivered what they hold. Wait, check "
@@ -101,7 +107,7 @@ class WaitCauses:
             if self._protocol.awaits_only_recovery:
                 return RECOVERY
             if not self._protocol.is_linked:
-                return self._outage(str(obstacle))
+                return self._outage()
         return Cause(type(obstacle).__name__, str(obstacle))
 
     def _behind(self) -> Cause:
@@ -112,30 +118,52 @@ class WaitCauses:
         if protocol.recovery_wait.has_countdown:
             return RECOVERY
         if not protocol.is_linked:
-            problems = dial_problems(protocol.address_book, (), MAX_ADDRESSES_IN_ERROR)
-            details = "; ".join(problems) or "no address of another peer is known"
-            return self._outage(f"no peer answers: {details}. {CHECK_ADDRESSES}")
+            return self._outage()
         if stuck := inspection.second_history(self._peer):
             return Cause("second history", stuck)
         return Cause("behind", inspection.missing_handovers(self._peer) or UNDELIVERED)
 
-    def _outage(self, text: str) -> Cause:
-        """Add what else may help a peer without a link: discovery, and whom to call."""
+    def _outage(self) -> Cause:
         protocol = self._protocol
+        problems = dial_problems(protocol.address_book, (), MAX_ADDRESSES_IN_ERROR)
+        parts = [*problems] or [self._lack_of_addresses()]
+        if protocol.sole_witness.is_this_peer:
+            remedy = "Have the other members start their peers"
+        else:
+            parts += self._absent_witnesses()
+            remedy = KEEPS_TRYING if problems else NAME_A_PEER
         if advice := lan_advice(self._driver):
-            text += f". Or, {advice}"
-        if protocol.replica.has_witnesses and not protocol.sole_witness.is_this_peer:
-            text += f". Meanwhile, {self._stall().text}"
-        return Cause("outage", text)
+            remedy += f". Or, {advice}"
+        text = f"this peer waits for a link: {'; '.join(parts)}. {remedy}"
+        is_logged = bool(problems) and advice is None  # by the dials that have failed
+        return Cause("outage", text, log_level=None if is_logged else logging.WARNING)
+
+    def _lack_of_addresses(self) -> str:
+        address = self._protocol.address_book.own_bootstrap
+        if address is None:
+            return "no address of another peer is known"
+        return f"{shown(address)} is this peer itself, or another process with a copy of its key"
+
+    def _absent_witnesses(self) -> list[str]:
+        if not self._protocol.replica.has_witnesses:
+            return []
+        return [
+            f"the witness {self._name_of(witness.peer_id)} {witness.problem_in_words}"
+            for witness in self._protocol.consensus.witness_monitor.diagnose().witnesses
+            if witness.problem == "away"
+        ]
+
+    def _name_of(self, key: PeerId) -> str:
+        return self._peer.all_names.get(key, short(key))
 
     def _stall(self) -> Cause:
         """Consensus has logged the stall, and has waited ten seconds before that."""
-        stall, names = self._protocol.consensus.witness_monitor.diagnose(), self._peer.all_names
+        stall = self._protocol.consensus.witness_monitor.diagnose()
         seal = self._protocol.replica.sealed.number
         is_explained = stall.cause not in ("unknown", "behind", "slow")
         return Cause(
             ("stall", seal) if self._protocol.is_linked else "outage",
-            stall.tell(lambda key: names.get(key, short(key))),
+            stall.tell(self._name_of),
             patience_s=0 if is_explained else DIAGNOSIS_S,
             log_level=None,
         )

@@ -68,6 +68,11 @@ async def copied_key(town):
     return await town.start_ann()
 
 
+async def twin_address(town):
+    await town.start(ANN, "original", "bob")
+    return await town.start_ann("original")
+
+
 async def slow_clock(town):
     await town.start(3, "cat", "bob")
     return await town.start_ann(skew_s=-7_200)
@@ -112,10 +117,11 @@ PLAIN_CALLS = "caught up", "submit"
 
 OBSTACLES = [
     (wrong_address, CALLS, "'bop'.*Check the addresses"),
-    (own_address, CALLS, "running peer"),
+    (own_address, CALLS, "ann is this peer itself.*Name a running peer"),
+    (twin_address, PLAIN_CALLS, "original is .* another process with a copy of its key"),
     (copied_key, CALLS, "another process uses this key; stop one"),
     (slow_clock, ["caught up", "submit", "place"], "clock is .* behind.*NTP"),
-    (lost_link, ["caught up", "place", "closed"], "no peer answers: .*bob.*Check the addresses"),
+    (lost_link, ["caught up", "place", "closed"], "waits for a link: .*bob.*Check the addresses"),
     (full_disk, ["submit", "place"], "free disk space"),
     (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
     (no_obstacle, ["listed"], "to list JAM.*check the symbol"),
@@ -209,7 +215,7 @@ async def test_notice_is_logged_instead_if_logging_is_configured():
         ann = await own_address(town)
         with trio.move_on_after(30):
             await ann.wait_until_caught_up()
-        assert not town.lines and log.getvalue().count("nothing can be signed") == 1
+        assert not town.lines and log.getvalue().count("waits for a link") == 1
 
 
 @virtual_time
