@@ -11,6 +11,7 @@ from support.lies import Club, trade_at
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.recovery_mark import is_marked_lost, without_mark
 from gossipbook.replica.stored import NEVER
 
 LINE = gb.Link(latency=(0.02, 0.02))
@@ -30,10 +31,16 @@ def play(seed: int, *, witnesses: int, quorum: str, changes: int, is_killed: boo
     """
     club = club_before_state_sync(seed, witnesses=witnesses, quorum=quorum, changes=changes)
     store = club.peers[0].store
-    bound = store.votes_from
+    bound = club.peers[0].running.vote_record.votes_from
     club.heal()
     step_until(club, lambda: store.checkpoint is not None and store.checkpoint.number > bound)
-    assert store.votes_from == (NEVER if changes == 1 else store.checkpoint.number + 2)
+    after_checkpoint = store.checkpoint.number + 2
+    if is_marked_lost(store.votes_from):
+        # It was cut off before its log was confirmed, so only the process has a bound. That may
+        # already come from new reports.
+        assert club.peers[0].running.vote_record.votes_from >= after_checkpoint
+    else:
+        assert without_mark(store.votes_from) == (NEVER if changes == 1 else after_checkpoint)
     if is_killed:
         club.crash(0)
         club.restart(0)
@@ -60,7 +67,8 @@ def club_before_state_sync(seed: int, *, witnesses: int, quorum: str, changes: i
     step_until(club, lambda: lost.running.vote_record.votes_from < NEVER)
     club.partition({lost.index})
     club.run_for(5)
-    while any(peer.replica.checkpoints[0].number <= lost.store.votes_from for peer in others):
+    bound = lost.running.vote_record.votes_from
+    while any(peer.replica.checkpoints[0].number <= bound for peer in others):
         others[0].place(trade_at(10) * 16)
     standby = others[-1].peer_id
     for change in [gb.Admit(standby, witness=True), gb.Demote(standby)][:changes]:
