@@ -42,7 +42,25 @@ def test_story_that_once_failed_passes(seed):
 
 
 def test_member_that_returns_beside_a_new_store_finds_its_trades_in_the_ledger():
-    assert play_story(998295480378)["histories that a state sync has skipped"]
+    async def plot(story):
+        club = story.club
+        _, absentee = club.members
+        await story.settle()
+        [trade, *_] = absentee.peer.trades("TEA", final=True)
+        await club.quit(absentee)
+        await story.admit([Kind.VOLUNTEER] * 2)
+        await story.settle()  # the new seats bring checkpoints that the absentee lacks
+        await story.admit([Kind.VOLUNTEER])
+        await story.settle()
+        for member in club.healthy[:-1]:
+            await club.quit(member)
+            await story.settle()
+        await club.start(absentee)
+        await story.settle()
+        assert trade not in absentee.peer.trades("TEA", final=True)
+        assert trade in await absentee.peer.ledger("TEA")
+
+    assert play(plot, World(size=5))["histories that a state sync has skipped"] == 1
 
 
 @pytest.mark.parametrize("delay_s", [14, 14.5])  # a periodic write could come just in time for one
