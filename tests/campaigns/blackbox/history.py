@@ -140,6 +140,8 @@ class Page:
     query: dict
     trades: gb.LedgerPage
     seals: range
+    paused_at: int | None
+    """The market's number of final commands, if a seal was waiting for a paced replay."""
 
 
 @dataclass

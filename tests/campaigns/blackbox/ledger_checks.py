@@ -60,7 +60,8 @@ class LedgerChecker:
 
     def _check_page(self, page: Page) -> None:
         shown = [*page.trades], page.trades.next
-        expected = [self._reference.page(page.market, seal, **page.query) for seal in page.seals]
+        seals = [*page.seals, *self._seals_before_pause(page)]
+        expected = [self._reference.page(page.market, seal, **page.query) for seal in seals]
         if shown not in expected or page.trades.first or not all(trade.final for trade in shown[0]):
             trades, next_start = expected[0]
             require(
@@ -70,6 +71,14 @@ class LedgerChecker:
                 f"next={shown[1]}, not {len(trades)} and next={next_start}; they differ in "
                 f"{list(set(shown[0]) ^ set(trades))[:2]}",
             )
+
+    def _seals_before_pause(self, page: Page) -> list[int]:
+        """Return the seals whose state a paused market still had. They all give the same page."""
+        return [
+            number
+            for number, state in enumerate(self._reference.seals[: page.seals.start])
+            if state.command_counts[page.market] == page.paused_at
+        ]
 
     def _check_gaps(self) -> None:
         for (index, market), deliveries in self._history.deliveries.items():

@@ -123,9 +123,22 @@ def random_query(history: History, market: str, names: Sequence[str]) -> dict:
 async def read_page(peer: gb.Peer, history: History, market: str, **query) -> gb.LedgerPage:
     """Call ``ledger``, and record its result."""
     first_seal = peer.finality.seal
+    paused_at = _paused_at(peer, market)
     page = await peer.ledger(market, **query)
-    history.pages.append(Page(market, query, page, range(first_seal, peer.finality.seal + 1)))
+    if paused_at is None:
+        paused_at = _paused_at(peer, market)
+    seals = range(first_seal, peer.finality.seal + 1)
+    history.pages.append(Page(market, query, page, seals, paused_at))
     return page
+
+
+def _paused_at(peer: gb.Peer, symbol: str) -> int | None:
+    """Return a market's number of final commands if a seal waits for the pause after a deep replay
+    to end, and otherwise None.
+    """
+    market = peer.replica.market(symbol)
+    is_paused = market.has_pending_seal and peer.running.now_us < market.earliest_apply_us()
+    return market.final_count if is_paused else None
 
 
 class Recorder:

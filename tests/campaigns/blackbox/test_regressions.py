@@ -6,6 +6,7 @@ import pytest
 import trio
 from campaigns.blackbox.history import History
 from campaigns.blackbox.own_writes import check_order_is_read
+from campaigns.blackbox.readers import read_page
 from support.scenario import GENESIS, limit
 from support.virtual_time import virtual_time
 
@@ -149,3 +150,25 @@ async def test_order_that_expires_during_a_sleep_leaves_the_depth_at_once_and_th
         assert (peer.depth("ONE"), peer.order(receipt.order_id).state) == (([], []), "open")
         await trio.sleep(2.5)
         assert peer.order(receipt.order_id).reason == "expired"
+
+
+async def test_ledger_page_in_a_replay_pause_is_continued_by_the_next_page(monkeypatch):
+    monkeypatch.setattr("gossipbook.replica.market.REPLAY_COST_US", 2_000_000)
+    settings, history = gb.ReplicaSettings(free_undo=0), History([], 0)
+    async with testing.open_cluster(GENESIS, 2, witnesses=1, settings=settings) as cluster:
+        witness, member = cluster.peers
+        for _ in range(2):  # the first rollback begins the pause, and the second waits for its end
+            cluster.partition({0})
+            await witness.place(limit("sell"))
+            await member.submit(limit("buy"))
+            member.book("ONE")  # applies the bid, which the sealed offer then displaces
+            cluster.heal()
+            await trio.sleep(5)
+        assert member.finality.seal == witness.finality.seal
+        first, second = await witness.ledger("ONE")
+        page = await read_page(member, history, "ONE")
+        assert (page, page.next) == ([first], 1)
+
+        assert (await member.bill("ONE")).bought == first.quantity + second.quantity
+        assert await read_page(member, history, "ONE", start=page.next) == [second]
+        assert [read.paused_at for read in history.pages] == [2, None]
