@@ -227,6 +227,8 @@ class TotalsDownload(Component):
                 download.asked_us[place] = now_us
                 link.expect_frame(part_bytes, now_us)
                 self._outbox.send(link.id, GetSums(number, digest, place))
+            elif now_us >= asked_us + timeout_us(link, self._config.quick_fetch_us):
+                self._peering.pings.probe_for_loss(link)
 
     def _has_timed_out(self, download: _Download, link: Link) -> bool:
         """Return whether to give up the link. While a large frame may be in transit on it, that

@@ -159,6 +159,18 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
     assert requested == [first, second]
 
 
+def test_lost_request_is_repeated_before_its_idle_link_is_given_up() -> None:
+    club = Club(3, witnesses=1)
+    club.run_for(30)
+    sources: list[int] = []
+    club.lie(1, totals_download.GetSums, lambda _, recipient: sources.append(recipient))
+    seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32)
+    club.peers[1].running.totals_download.obtain(seal)
+    club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
+    club.run_for(0.9)
+    assert len(sources) > 1 and len(set(sources)) == 1
+
+
 @pytest.mark.parametrize(("sources", "timeout_s"), [(1, 10), (2, 1)])
 def test_withheld_large_part_gets_its_allowance_only_from_a_sole_source(
     monkeypatch: pytest.MonkeyPatch, sources: int, timeout_s: int
