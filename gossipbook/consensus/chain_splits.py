@@ -54,6 +54,12 @@ class ChainSplits(Component):
         index = len(retained) - 1 - (self._replica.sealed.number - seal.number)
         if not 0 <= index < len(retained) or retained[index].seal.id == seal.id:
             return False
+        return self.is_certified(seal, votes)
+
+    def is_certified(self, seal: Seal, votes: bytes) -> bool:
+        """Return whether the present witnesses have certified this seal. Raises RemoteError for
+        forged votes.
+        """
         membership, theirs = self._replica.sealed.membership, FinalSeal(seal, unpack_votes(votes))
         witnesses, quorum = membership.witnesses, membership.quorum
         if not theirs.has_quorum(witnesses, quorum):

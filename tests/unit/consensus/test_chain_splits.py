@@ -5,7 +5,9 @@ from support.lies import ORDER, Club, trade_at
 from support.store_copies import forged_seal, save, start_from
 
 import gossipbook as gb
+from gossipbook.consensus.messages import GetSeals
 from gossipbook.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
+from gossipbook.gossip.fetching import News
 from gossipbook.log.seal import NO_SEAL
 from gossipbook.services import health
 
@@ -76,6 +78,56 @@ def test_certified_seal_of_another_chain_does_not_block_the_true_one(club):
     club.send(CAT, forged_seal(club, club.peers[HOST].finality.seal + 1, NO_SEAL, signer=HOST))
     club.run_for(0.5)
     club.peers[BOB].place(ORDER, deadline=2)
+    assert advice_of(club) == [None] * 4
+
+
+def leave_bob_awaiting_entries(club):
+    """Bob gets a seal without its entry, and then submits an order that has to wait."""
+    for index in HOST, CAT, DAN:
+        club.lie(index, News, lambda news, recipient: None if recipient == BOB else news)
+    club.peers[DAN].place(ORDER)
+    club.run_for(2)
+    assert club.peers[BOB].running.consensus.voting.decided()
+    club.submit(BOB, ORDER)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("committed_seals", [0, 2])
+def test_member_that_awaits_entries_of_an_abandoned_seal_says_so(club, committed_seals):
+    old = save(club, HOST)
+    club.partition({HOST, BOB, DAN}, {CAT})
+    for _ in range(committed_seals):
+        club.peers[BOB].place(ORDER)
+    leave_bob_awaiting_entries(club)
+    club.crash(DAN)
+    club.partition({HOST, CAT}, {BOB})
+    start_from(club, HOST, old, alone=True)
+    for _ in range(20):  # more than a batch, so Bob is sent only the latest
+        club.peers[CAT].place(ORDER, deadline=10)
+    club.heal()
+    club.run_for(20)
+    assert health.problems(club.peers[BOB])["finality"] == STRAY_MEMBER
+    club.peers[CAT].place(ORDER, deadline=2)
+
+
+@pytest.mark.long
+def test_awaited_seal_of_the_same_chain_is_compared_only_once(club):
+    leave_bob_awaiting_entries(club)
+    club.run_for(20)
+    requests = []
+    club.lie(BOB, GetSeals, lambda request, _: requests.append(request))
+    club.run_for(10)
+    assert club.peers[BOB].finality.stalled
+    assert GetSeals(club.peers[BOB].finality.seal) not in requests
+    assert advice_of(club) == [None] * 4
+
+
+def test_member_cannot_forge_a_rival_of_an_awaited_seal(club):
+    leave_bob_awaiting_entries(club)
+    forged = forged_seal(club, club.peers[BOB].finality.seal + 1, NO_SEAL, signer=CAT)
+    club.send(CAT, forged, to=[BOB])
+    club.run_for(0.5)
+    assert club.peers[CAT].peer_id not in club.peers[BOB].peers()
     assert advice_of(club) == [None] * 4
 
 
