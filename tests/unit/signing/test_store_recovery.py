@@ -215,3 +215,15 @@ async def test_store_with_own_entries_is_intact_although_it_has_no_address(store
     assert await run_for(1, shop.open(ANN, store=store, alone=True))
     async with shop.open(VISITOR):
         assert await run_for(1, shop.open(ANN, VISITOR, store=store, rejoin=True))
+
+
+@virtual_time
+async def test_alone_cannot_vouch_for_a_backup_whose_votes_are_not_recovered(tmp_path):
+    shop = Shop(witnesses=LISTED["members"])
+    assert await run_for(1, shop.open(ANN, store=tmp_path / "ann.db", alone=True))
+    store = backup_of(tmp_path / "ann.db")
+    async with shop.open(BOB, alone=True), shop.open(ANN, BOB, store=store, rejoin=True) as ann:
+        await trio.sleep(10)
+        assert ann.can_submit
+    async with shop.open(ANN, store=store, alone=True) as ann:
+        assert ann.running.vote_record.is_recovering
