@@ -15,8 +15,8 @@ votes to record there. So the mark takes the values just below ``NEVER``::
 ``signing/store_recovery.py`` moves a store through the stages.
 """
 
-from dataclasses import dataclass
 from enum import Enum
+from typing import NamedTuple
 
 from gossipbook.replica.stored import NEVER
 
@@ -39,8 +39,7 @@ class Stage(Enum):
     """Its log is confirmed, so it is no longer lost."""
 
 
-@dataclass(frozen=True, slots=True)
-class RecoveryMark:
+class RecoveryMark(NamedTuple):
     """A stage, and what the next run must know of it."""
 
     stage: Stage

@@ -5,7 +5,7 @@ are the time that peers need to find a restarted one, so they begin anew. They a
 earlier runs have settled for ``SETTLED_US``, or a program with shorter runs could never sign.
 """
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from gossipbook.replica.recovery_mark import CONFIRMED, JUST_LOST, RecoveryMark, Stage
 from gossipbook.replica.stored import StoredState
@@ -14,8 +14,7 @@ SETTLED_US = 6_000_000
 """Twice the time that one run needs to settle, so that two stops in a row take nothing from it."""
 
 
-@dataclass(frozen=True, slots=True)
-class EarlierRuns:
+class EarlierRuns(NamedTuple):
     """The progress with which a lost store's recovery begins."""
 
     mark: RecoveryMark = JUST_LOST
