@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pytest
 from campaigns.stops import cases, world
-from campaigns.stops.campaign import CASES, Violation, play_sweep
+from campaigns.stops.campaign import Violation, play_sweep
 
 from gossipbook.folder import founding
 
@@ -35,10 +35,10 @@ IN_CI = (
     "guest:lost-part:folder:cat",
     "autopilot:lost:folder:cat",
 )
-IN_SOAK = [pytest.param(name, marks=pytest.mark.soak) for name in CASES if name not in IN_CI]
+"""The release check plays all cases, as the campaign ``stops``."""
 
 
-@pytest.mark.parametrize("name", [*IN_CI, *IN_SOAK])
+@pytest.mark.parametrize("name", IN_CI)
 def test_stop_at_any_step_is_safe(name):
     assert play_sweep(0, only=name)["stops"] > 0
 
