@@ -210,11 +210,21 @@ async def test_pause_takes_back_only_the_time_of_its_own_run():
 
 
 @virtual_time
-async def test_store_with_own_entries_is_intact_although_it_has_no_address(store):
-    shop = Shop()
-    assert await run_for(1, shop.open(ANN, store=store, alone=True))
-    async with shop.open(VISITOR):
-        assert await run_for(1, shop.open(ANN, VISITOR, store=store, rejoin=True))
+async def test_store_without_own_length_or_address_awaits_a_holder_and_no_more():
+    shop, store = Shop(), gb.MemoryStore()
+    async with shop.open(ANN, store=store, alone=True) as ann:
+        await ann.submit(ORDER)
+    async with shop.open(BOB) as bob, shop.open(VISITOR):
+        async with shop.open(ANN, BOB, store=store.copy()) as ann:
+            await gb.wait_until_equal([ann, bob])
+        shop.network.partition([bob])
+        assert not await run_for(2, shop.open(ANN, store=store, rejoin=True))
+        async with shop.open(ANN, VISITOR, store=store, rejoin=True) as ann:
+            await trio.sleep(2)
+            assert not ann.can_submit
+            shop.network.heal()
+            ann.join(f"at-{BOB}")
+            assert await seconds_to_submit(ann) < 5
 
 
 @virtual_time
