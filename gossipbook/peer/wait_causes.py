@@ -135,7 +135,8 @@ class WaitCauses:
         if advice := lan_advice(self._driver):
             remedy += f". Or, {advice}"
         text = f"this peer waits for a link: {'; '.join(parts)}. {remedy}"
-        is_logged = bool(problems) and advice is None  # by the dials that have failed
+        # The dialer logs only the failures of bootstrap addresses.
+        is_logged = bool(protocol.address_book.bootstrap) and advice is None
         return Cause("outage", text, log_level=None if is_logged else logging.WARNING)
 
     def _lack_of_addresses(self) -> str:

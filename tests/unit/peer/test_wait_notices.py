@@ -219,6 +219,19 @@ async def test_notice_is_logged_instead_if_logging_is_configured():
 
 
 @virtual_time
+async def test_wait_for_a_stored_address_is_logged():
+    log, store = io.StringIO(), gb.MemoryStore()
+    async with open_town(handlers=[logging.StreamHandler(log)]) as town:
+        await town.start(ANN, "earlier", "bob", store=store)
+        await trio.sleep(2)
+        town.network.partition(["ann"])
+        ann = await town.start(ANN, "ann", store=store.copy())
+        with trio.move_on_after(30):
+            await ann.wait_until_caught_up()
+        assert log.getvalue().count("waits for a link") == 1
+
+
+@virtual_time
 async def test_long_download_reports_its_progress_every_ten_seconds():
     async with open_town(link=gb.Link(latency=0.01, bandwidth=4_000)) as town:
         for _ in range(1_799):
