@@ -61,9 +61,9 @@ class OpenStore(Protocol):
         known. After WriteUndecided, call ``was_written`` before anything else. Cancellation takes
         effect only before anything is written.
 
-        The tasks that ``open`` starts outlive a cancellation of the peer. Shield any other task
-        that a write relies on: ``submit`` awaits its write without a limit, and a cancelled peer
-        that closes waits 5 s for each.
+        A cancellation of the peer also ends the tasks that ``open`` has started. Such a task must
+        then finish or fail the writes that it has accepted: ``submit`` awaits its write without a
+        limit, and a cancelled peer that closes waits 5 s for each.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:

@@ -52,9 +52,6 @@ class TaskStore(gb.MemoryStore):
 class QueueStore(gb.MemoryStore):
     """A store that hands each write to its task, and waits for ever once that has ended."""
 
-    outer_nursery = None
-    """Where the task runs, if not in a nursery that ``open`` has opened."""
-
     @asynccontextmanager
     async def open(self, genesis, peer_id):
         async with super().open(genesis, peer_id) as opened, background_tasks() as nursery:
@@ -66,7 +63,7 @@ class QueueStore(gb.MemoryStore):
 
             async def write(write):
                 done = trio.Event()
-                (self.outer_nursery or nursery).start_soon(work, write, done)
+                nursery.start_soon(work, write, done)
                 await done.wait()
 
             opened.write = write

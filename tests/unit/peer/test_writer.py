@@ -13,13 +13,12 @@ class UsersStore(gb.MemoryStore):
     """A store of a user's class that needs no task."""
 
 
-async def seconds_to_close(store, *, cancel_after_s, lingers_s=0, has_outer_task=False):
+async def seconds_to_close(store, *, cancel_after_s, lingers_s=0):
     """Ann's block ends soon after she has received an entry."""
     shop = Shop()
     async with shop.open(BOB) as bob:
         with trio.CancelScope() as scope:
-            async with trio.open_nursery() as nursery, shop.open(ANN, BOB, store=store) as ann:
-                store.outer_nursery = nursery if has_outer_task else None
+            async with shop.open(ANN, BOB, store=store) as ann:
                 await trio.sleep(30)
                 await bob.submit(ORDER)
                 await gb.wait_until_equal([ann, bob])
@@ -30,23 +29,10 @@ async def seconds_to_close(store, *, cancel_after_s, lingers_s=0, has_outer_task
 
 
 @pytest.mark.parametrize("lingers_s", [0, 1], ids=["while it closes", "in the block"])
-@pytest.mark.parametrize(("has_outer_task", "limit_s"), [(False, 2), (True, 6)])
 @virtual_time
-async def test_cancellation_during_a_write_does_not_hang_the_peer(
-    lingers_s, has_outer_task, limit_s
-):
+async def test_cancellation_during_a_write_does_not_hang_the_peer(lingers_s):
     store = QueueStore(write_s=1)
-    options = {"lingers_s": lingers_s, "has_outer_task": has_outer_task}
-    assert await seconds_to_close(store, cancel_after_s=0.5, **options) < limit_s
-
-
-@virtual_time
-async def test_cancelled_submit_gets_its_write():
-    store = QueueStore(write_s=1)
-    with trio.move_on_after(0.5):
-        async with Shop().open(ANN, store=store, alone=True) as ann:
-            await ann.submit(ORDER)
-    assert len(store) == 1
+    assert await seconds_to_close(store, cancel_after_s=0.5, lingers_s=lingers_s) < 6
 
 
 @pytest.mark.parametrize(
