@@ -45,7 +45,7 @@ GUARDS = {
     ),
     "a confirmation outlasts the admission": (
         # Cat and Dan are behind NAT, so she regains her admission without a link to him.
-        "3 guests, seed 4: lose_store bob, lose_store cat, lose_store ann, away dan",
+        "3 guests, seed 7: lose_store bob, lose_store cat, lose_store ann, away dan",
         "second entry",
     ),
     "entries skip the recovery wait": (
