@@ -91,7 +91,7 @@ class Writer:
 
     async def drain(self, *, takes_more: Callable[[], bool]) -> None:
         """Stop the ``run`` task, and wait until all queued writes are done. Return early if a write
-        with an unknown outcome is abandoned, and as ``bound_drain_if_cancelled`` says.
+        with an unknown outcome is abandoned, and as ``bound_drain`` says.
 
         Once ``takes_more`` is false, further writes are dropped, as in a crash.
         """
@@ -102,16 +102,10 @@ class Writer:
             self._renew_deadline()
             await self._stopped.wait()
 
-    @trio.lowlevel.enable_ki_protection
-    async def bound_drain_if_cancelled(self) -> None:
-        """Run beside ``drain``, outside its shield. A cancellation may end a task on which a
-        user's store relies, so that no write returns. From then on, each gets ``ABANDON_S``.
-        """
-        try:
-            await self._stopped.wait()
-        except trio.Cancelled:  # not passed on, or it would change how the block ends
-            self._is_drain_bounded = True
-            self._renew_deadline()
+    def bound_drain(self) -> None:
+        """Let ``drain`` wait at most ``ABANDON_S`` for each write, from now on."""
+        self._is_drain_bounded = True
+        self._renew_deadline()
 
     def _renew_deadline(self) -> None:
         if self._is_drain_bounded:

@@ -63,7 +63,7 @@ class OpenStore(Protocol):
 
         A cancellation of the peer also ends the tasks that ``open`` has started. Such a task must
         then finish or fail the writes that it has accepted: ``submit`` awaits its write without a
-        limit, and a cancelled peer that closes waits 5 s for each.
+        limit, and a cancelled peer that closes cancels each after 5 s.
         """
 
     async def was_written(self, entries: Sequence[Entry]) -> bool:

@@ -35,6 +35,20 @@ async def test_cancellation_during_a_write_does_not_hang_the_peer(lingers_s):
     assert await seconds_to_close(store, cancel_after_s=0.5, lingers_s=lingers_s) < 6
 
 
+@virtual_time
+async def test_recovery_begins_no_write_while_a_cancelled_block_cleans_up():
+    shop = Shop()
+    async with shop.open(BOB):
+        with trio.move_on_at(3):
+            async with shop.open(ANN, BOB, store=QueueStore(), rejoin=True):
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    with trio.CancelScope(shield=True):
+                        await trio.sleep(2)
+        assert trio.current_time() < 6
+
+
 @pytest.mark.parametrize(
     ("kind", "write_s", "cancel_after_s"),
     [(QueueStore, 20, 100), (UsersStore, 4, 0.5), (gb.MemoryStore, 20, 0.5)],
