@@ -5,7 +5,7 @@ first write is a mark (``replica/recovery_mark.py``), which then follows the dou
 
     event                                                           stage
     the store is found lost, or regains own entries without a gap   SEARCHING, from zero
-    an own entry arrives after a gap                                FETCHING
+    an own entry arrives after a gap, even at an unmarked store     FETCHING
     no link claims more, and no peer that knows the key is awaited  SETTLING, from zero
     the key may sign, or can never sign again                       CONFIRMED
 
@@ -92,14 +92,17 @@ class StoreRecovery(Component):
 
     def on_own_entries(self) -> None:
         """Begin anew, because the store has lacked entries of our log. More may follow."""
-        if not self._was_lost or self._guard.is_key_shared:
+        if self._guard.is_key_shared:
             return
         log = self._replica.logs[self._own_id]
         proven_length = max(log.proven_length, self._mark.proven_length)
         if proven_length > log.length:
+            self._was_lost = True  # whatever the start has assumed
             self._begin(RecoveryMark(Stage.FETCHING, proven_length=proven_length))
-        else:
+        elif self._was_lost:
             self._begin(JUST_LOST)
+        else:
+            return
         self._record.set_mark(self._mark)
         self.is_unfinished = True
 

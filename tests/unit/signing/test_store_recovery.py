@@ -175,11 +175,14 @@ async def test_continuation_keeps_the_mark(tmp_path):
         assert ann.running.is_store_lost
 
 
+@pytest.mark.parametrize("looks_intact", [False, True])
 @virtual_time
-async def test_restart_remembers_an_entry_that_has_proven_a_longer_log():
+async def test_restart_remembers_an_entry_that_has_proven_a_longer_log(looks_intact):
     shop, options = Shop(**LISTED), {"store": gb.MemoryStore(), "rejoin": True}
     shop.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=20_000))
     async with shop.open(BOB) as bob:
+        if looks_intact:
+            await seconds_to_catch_up(shop.open(ANN, BOB, store=options["store"]))
         async with shop.open(ANN, BOB) as ann:
             for _ in range(700):
                 await ann.submit(ORDER)
