@@ -6,6 +6,9 @@ peers hold the final seals. One witness that waits for those keeps all from deci
 
 A claim outlasts its link, since a slow line may break and return. Only a certified seal that we
 lacked restarts the time for claims. So a liar delays a recovery once, and not at each new seal.
+
+No store records a claim. So a recovery that was stopped after it had fetched seals presumes one,
+until a peer that could know better has reported.
 """
 
 from gossipbook.framework.claims import ClaimTimer
@@ -23,6 +26,8 @@ class SealClaims(Component):
         self._proven = 0
         self._timer = ClaimTimer()
         self._has_expired = False
+        self.is_presumed = False
+        """Whether an earlier run may have heard a claim that no link has repeated or refuted."""
 
     @property
     def is_seal_awaited(self) -> bool:
@@ -31,7 +36,7 @@ class SealClaims(Component):
             return False
         numbers = [link.seal_number for link in self._peering.links.values()]
         is_ahead = max(self._claimed, self._proven, *numbers) > self._replica.sealed.number
-        return is_ahead or any(number < 0 for number in numbers)
+        return is_ahead or self.is_presumed or any(number < 0 for number in numbers)
 
     def on_proof(self, number: int) -> None:
         """Record a certificate of a seal that we lacked. Its entries may take any time."""

@@ -11,6 +11,7 @@ STORIES = {
     "the member has become a witness": Story(is_promoted=True),
     "the genesis does not list it": Story(is_promoted=True, is_listed=False),
     "the witnesses restart": Story(mishaps=("all restart", "one restarts")),
+    "they restart without the member": Story(mishaps=("all restart without the member",)),
     "the member restarts": Story(mishaps=("the member restarts",)),
 }
 

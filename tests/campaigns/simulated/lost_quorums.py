@@ -134,6 +134,16 @@ def _restart_all(club: Club, story: Story) -> None:
         club.restart(index, rejoin=True)
 
 
+def _restart_all_offline(club: Club, story: Story) -> None:
+    """The founders restart once they have a seal, and find the member only 8 s later."""
+    first = club.peers[0]
+    assert club.seconds_until(lambda: first.finality.seal > 0, at_most=60) is not None, story
+    club.partition({story.founders})
+    _restart_all(club, story)
+    club.run_for(8)
+    _connect(club, story)
+
+
 def _restart_member(club: Club, story: Story) -> None:
     club.leave(story.founders)
     club.run_for(8)
@@ -143,5 +153,6 @@ def _restart_member(club: Club, story: Story) -> None:
 MISHAPS = {
     "one restarts": _restart_one,
     "all restart": _restart_all,
+    "all restart without the member": _restart_all_offline,
     "the member restarts": _restart_member,
 }
