@@ -98,13 +98,12 @@ class AddressTable:
             self._vacate(old)  # or two peers that have swapped addresses would block each other
 
     def _is_in_doubt(self, held: KnownPeer, claimant: PeerId, source: Source) -> bool:
-        """Return whether a refused claim is worth a dial: the address fails and its holder has
-        moved on, or it is untried and a lasting peer gives it as its own.
+        """Return whether a refused claim is worth a dial: a lasting peer gives the address as its
+        own, and it is not known to work; or it fails, and its holder has moved on.
         """
-        if not held.is_reachable:
-            return held.peer_id != claimant and self.is_vacated(held)
-        is_credible = source is Source.ITS_PEER and self._standings.has_lasted(claimant)
-        return is_credible and not held.has_worked
+        if source is Source.ITS_PEER and self._standings.has_lasted(claimant):
+            return not held.works
+        return not held.is_reachable and held.peer_id != claimant and self.is_vacated(held)
 
     def _assign(self, peer_id: PeerId, address: Address, source: Source) -> KnownPeer:
         if peer_id in self.by_peer:

@@ -60,6 +60,25 @@ def test_join_dials_a_dormant_address_at_once(gives_id):
 
 
 @story
+async def test_newcomer_finds_a_server_at_a_former_regulars_address(network):
+    (hub,) = network.regulars
+    former = [network.new_machine([]) for _ in range(12)]
+    for stay_s, machine in enumerate(former, start=20):
+        await network.start(machine)
+        hub.peer.join(machine.address, peer_id=machine.peer.peer_id)
+        await trio.sleep(stay_s)
+        await network.stop(machine)
+    await episodes.pass_weeks(network)
+    server = network.new_machine([hub])
+    server.address = former[0].address
+    network.regulars.append(server)
+    await network.start(server)
+    await trio.sleep(30)
+    laptop = await add(network, hub, is_dialable=False)
+    await require_link(laptop, server, within_s=5)
+
+
+@story
 async def test_two_sites_meet_again_after_weeks(network):
     ann, bob, cat, _ = await replace_founder(network, 4)
     network.lines.partition([ann.address, bob.address])

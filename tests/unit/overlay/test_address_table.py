@@ -44,13 +44,13 @@ def hold(table, holder, history):
         (b"visitor", "worked", ["dial"], []),
         (b"visitor", "failed", ["gossip", "lasting", "dial"], []),
         (b"visitor", "worked, failed", ["lasting", "dial"], []),
-        (b"visitor", "named, worked, failed", ["dial"], []),
+        (b"visitor", "named, worked, failed", ["dial"], ["lasting"]),
         (b"visitor", "named, worked, moved", ["dial"], []),
         (b"visitor", "named, worked, failed, moved", ["dial"], ["gossip", "newcomer", "lasting"]),
-        (b"linked", "failed", ["dial"], []),
-        (b"witness", "failed", ["dial"], []),
-        (b"regular", "failed", ["dial"], []),
-        (b"former regular", "failed", ["dial"], []),
+        (b"linked", "failed", ["dial"], ["lasting"]),
+        (b"witness", "failed", ["dial"], ["lasting"]),
+        (b"regular", "failed", ["dial"], ["lasting"]),
+        (b"former regular", "failed", ["dial"], ["lasting"]),
     ],
 )
 def test_claim_takes_or_expedites_an_address_by_the_table(holder, history, winners, doubters):
