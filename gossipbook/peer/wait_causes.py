@@ -19,6 +19,7 @@ import trio
 
 from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
+from gossipbook.framework.events import ClockSkew
 from gossipbook.framework.interface import shown
 from gossipbook.identity import PeerId, short
 from gossipbook.overlay.dial_problems import dial_problems
@@ -119,6 +120,9 @@ class WaitCauses:
             return RECOVERY
         if not protocol.is_linked:
             return self._outage()
+        if protocol.clock.out_of_bounds:  # without a majority, it does not forbid signing
+            skew = ClockSkew(protocol.clock.skew_us, beyond_bound=True)
+            return Cause("clock", str(skew), log_level=None)
         if stuck := inspection.second_history(self._peer):
             return Cause("second history", stuck)
         return Cause("behind", inspection.missing_handovers(self._peer) or UNDELIVERED)

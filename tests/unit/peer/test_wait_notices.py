@@ -78,6 +78,10 @@ async def slow_clock(town):
     return await town.start_ann(skew_s=-7_200)
 
 
+async def slow_clock_of_two(town):
+    return await town.start_ann(skew_s=-7_200)
+
+
 async def no_obstacle(town, **options):
     ann = await town.start_ann(**options)
     await trio.sleep(3)
@@ -121,6 +125,7 @@ OBSTACLES = [
     (twin_address, PLAIN_CALLS, "original is .* another process with a copy of its key"),
     (copied_key, CALLS, "another process uses this key; stop one"),
     (slow_clock, ["caught up", "submit", "place"], "clock is .* behind.*NTP"),
+    (slow_clock_of_two, ["caught up"], "clock is (slow|7200.0 s behind).*NTP"),
     (lost_link, ["caught up", "place", "closed"], "waits for a link: .*bob.*Check the addresses"),
     (full_disk, ["submit", "place"], "free disk space"),
     (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
