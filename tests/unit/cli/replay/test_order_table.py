@@ -604,6 +604,7 @@ def test_fix_status_is_ignored_if_it_would_make_a_row_invalid(replay: Replay) ->
         ("Item", "09:30 09:30 09:31", False),
         ("Item,symbol", "ann,TEA bob,TEA", False),
         ("order_ref", "a b", False),
+        ("ordStatus", "0 4 0", False),
     ],
 )
 def test_ignored_column_that_may_have_symbols_warns_of_one_book(
