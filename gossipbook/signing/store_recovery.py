@@ -92,9 +92,9 @@ class StoreRecovery(Component):
 
     def on_own_entries(self) -> None:
         """Begin anew, because the store has lacked entries of our log. More may follow."""
-        if self._guard.is_key_shared:
+        log = self._replica.logs.get(self._own_id)
+        if log is None or self._guard.is_key_shared:
             return
-        log = self._replica.logs[self._own_id]
         proven_length = max(log.proven_length, self._mark.proven_length)
         if proven_length > log.length:
             self._was_lost = True  # whatever the start has assumed
