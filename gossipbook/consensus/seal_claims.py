@@ -7,13 +7,16 @@ peers hold the final seals. One witness that waits for those keeps all from deci
 A claim outlasts its link, since a slow line may break and return. Only a certified seal that we
 lacked restarts the time for claims. So a liar delays a recovery once, and not at each new seal.
 
-No store records a claim. So a recovery that was stopped after it had fetched seals presumes one,
-until a peer that could know better has reported.
+A claim also outlasts a restart: the store's mark records that there is one, though not its number.
+It stands until a peer that is no witness reports at least our seals, or a witness has complete
+votes. The claim of a witness needs no record, because no seal is decided without that witness.
 """
 
 from gossipbook.framework.claims import ClaimTimer
 from gossipbook.framework.component import Component, Context
 from gossipbook.overlay.peering import Peering
+from gossipbook.replica.recovery_mark import has_seal_claim
+from gossipbook.replica.stored import StoredState
 
 
 class SealClaims(Component):
@@ -23,11 +26,12 @@ class SealClaims(Component):
         super().__init__(context)
         self._peering = peering
         self._claimed = 0
+        self._claimed_by_non_witnesses = 0
         self._proven = 0
         self._timer = ClaimTimer()
         self._has_expired = False
-        self.is_presumed = False
-        """Whether an earlier run may have heard a claim that no link has repeated or refuted."""
+        self._has_earlier_claim = False
+        """Whether an earlier run has recorded a claim that no link has repeated or refuted."""
 
     @property
     def is_seal_awaited(self) -> bool:
@@ -36,18 +40,36 @@ class SealClaims(Component):
             return False
         numbers = [link.seal_number for link in self._peering.links.values()]
         is_ahead = max(self._claimed, self._proven, *numbers) > self._replica.sealed.number
-        return is_ahead or self.is_presumed or any(number < 0 for number in numbers)
+        return is_ahead or self._has_earlier_claim or any(number < 0 for number in numbers)
+
+    @property
+    def needs_record(self) -> bool:
+        """Whether a seal is awaited whose holder the next run might not wait for by itself."""
+        is_ahead = self._claimed_by_non_witnesses > self._replica.sealed.number
+        return (is_ahead or self._has_earlier_claim) and not self._has_expired
+
+    def restore(self, stored: StoredState) -> None:
+        self._has_earlier_claim = has_seal_claim(stored.votes_from)
 
     def on_proof(self, number: int) -> None:
         """Record a certificate of a seal that we lacked. Its entries may take any time."""
         self._proven = number
         self._has_expired = False
 
-    def advance(self, timeout_us: int, *, is_paused: bool) -> None:
-        """Record the links' claims, and let them expire after ``timeout_us`` without a proof."""
+    def advance(self, timeout_us: int, *, is_backed: bool, is_paused: bool) -> None:
+        """Record the links' claims, and let them expire after ``timeout_us`` without a proof.
+        ``is_backed``: another witness has complete votes.
+        """
+        sealed = self._replica.sealed
         for link in self._peering.links.values():
-            self._claimed = max(self._claimed, link.seal_number)
-        if is_paused or self._proven > self._replica.sealed.number:
+            number = link.seal_number
+            self._claimed = max(self._claimed, number)
+            if number >= sealed.number and link.peer_id not in sealed.membership.witnesses:
+                self._claimed_by_non_witnesses = max(self._claimed_by_non_witnesses, number)
+                self._has_earlier_claim = False
+        if is_backed:
+            self._has_earlier_claim = False
+        if is_paused or self._proven > sealed.number:
             self._timer.reset()
         elif self.is_seal_awaited:
             waited_us = self._timer.wait(self._outbox.now_us, progress=self._proven)

@@ -12,7 +12,8 @@ votes to record there. So the mark takes the values just below ``NEVER``::
     NEVER                               the store has no record
     above NEVER                         a last word (continuation/last_word.py)
 
-``signing/store_recovery.py`` moves a store through the stages.
+``signing/store_recovery.py`` moves a store through the stages. In each of them, a witness adds
+``2**31`` while it lacks seals that a link has claimed (``consensus/seal_claims.py``).
 """
 
 from enum import Enum
@@ -21,6 +22,7 @@ from typing import NamedTuple
 from gossipbook.replica.stored import NEVER
 
 _VALUES_PER_STAGE = 1 << 32
+_SEAL_CLAIM = 1 << 31
 
 
 class Stage(Enum):
@@ -55,6 +57,7 @@ class RecoveryMark(NamedTuple):
             number = votes_from - cls(stage).encode()
             if not 0 <= number < _VALUES_PER_STAGE:
                 continue
+            number &= ~_SEAL_CLAIM
             if stage is Stage.FETCHING:
                 return cls(stage, proven_length=number)
             return cls(stage, waited_us=number * 1_000)
@@ -62,7 +65,7 @@ class RecoveryMark(NamedTuple):
 
     def encode(self) -> int:
         number = self.proven_length if self.stage is Stage.FETCHING else self.waited_us // 1_000
-        return NEVER - self.stage.value * _VALUES_PER_STAGE + min(number, _VALUES_PER_STAGE - 1)
+        return NEVER - self.stage.value * _VALUES_PER_STAGE + min(number, _SEAL_CLAIM - 1)
 
 
 JUST_LOST = RecoveryMark(Stage.SEARCHING)
@@ -77,6 +80,17 @@ def is_marked_lost(votes_from: int) -> bool:
 def ends_recovery(*, before: int, after: int) -> bool:
     """Return whether this change of ``votes_from`` shows that the log has been confirmed."""
     return is_marked_lost(before) and after < NEVER and not is_marked_lost(after)
+
+
+def has_seal_claim(votes_from: int) -> bool:
+    """Return whether the store lacks seals that a link of an earlier run has claimed."""
+    return RecoveryMark.decode(votes_from) is not None and bool(votes_from & _SEAL_CLAIM)
+
+
+def with_seal_claim(votes_from: int, has_claim: bool) -> int:
+    """Return the value that also records whether seals are claimed. Only a mark can."""
+    mark = RecoveryMark.decode(votes_from)
+    return votes_from if mark is None else mark.encode() + (_SEAL_CLAIM if has_claim else 0)
 
 
 def without_mark(votes_from: int) -> int:

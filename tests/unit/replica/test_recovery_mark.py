@@ -6,7 +6,9 @@ from gossipbook.replica.recovery_mark import (
     RecoveryMark,
     Stage,
     ends_recovery,
+    has_seal_claim,
     is_marked_lost,
+    with_seal_claim,
     without_mark,
 )
 
@@ -30,15 +32,20 @@ CONFIRMED = 0x3FFF_FFFC_0000_0000
 def test_mark_has_its_frozen_value(value, mark, is_lost):
     assert (mark.encode(), RecoveryMark.decode(value)) == (value, mark)
     assert (is_marked_lost(value), without_mark(value)) == (is_lost, NEVER)
+    claimed = value + 0x8000_0000
+    assert (with_seal_claim(value, True), with_seal_claim(claimed, False)) == (claimed, value)
+    assert has_seal_claim(claimed) and not has_seal_claim(value)
+    assert RecoveryMark.decode(claimed) == mark
 
 
 @pytest.mark.parametrize("value", [1, 2**40, CONFIRMED - 1, NEVER, NEVER + 1, NEVER + 2])
 def test_values_of_earlier_releases_are_no_marks(value):
     assert RecoveryMark.decode(value) is None and without_mark(value) == value
+    assert with_seal_claim(value, True) == value and not has_seal_claim(value)
 
 
 def test_longest_wait_stays_in_its_stage():
-    assert RecoveryMark(Stage.SEARCHING, 2**70).encode() == NEVER - 1
+    assert RecoveryMark(Stage.SEARCHING, 2**70).encode() == SEARCHING + 0x7FFF_FFFF
 
 
 def test_only_a_confirmation_or_a_record_of_votes_ends_a_recovery():

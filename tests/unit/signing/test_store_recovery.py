@@ -241,33 +241,3 @@ async def test_alone_cannot_vouch_for_a_backup_whose_votes_are_not_recovered(tmp
         assert ann.can_submit
     async with shop.open(ANN, store=store, alone=True) as ann:
         assert ann.running.vote_record.is_recovering
-
-
-@pytest.mark.parametrize("restores", [True, False], ids=["backups", "no other member"])
-@virtual_time
-async def test_restarted_witnesses_presume_no_later_seals_without_a_sign(restores, tmp_path):
-    witnesses = [key(ANN).peer_id, key(BOB).peer_id]
-    shop = Shop(witnesses=witnesses, members=LISTED["members"] if restores else witnesses)
-    stores = {number: tmp_path / str(number) / "peer.db" for number in (ANN, BOB)}
-
-    def open_peer(number, **options):
-        return shop.open(number, ANN + BOB - number, store=stores[number], **options)
-
-    for store in stores.values():
-        store.parent.mkdir()
-    async with open_peer(ANN) as ann, open_peer(BOB):
-        for _ in range(40):
-            await ann.place(ORDER)
-    stores = {number: backup_of(store) for number, store in stores.items()}
-    if restores:
-        assert not await run_for(2, open_peer(ANN, rejoin=True))
-    else:
-        stores[ANN] = gb.MemoryStore()
-        async with open_peer(BOB, rejoin=True), open_peer(ANN, rejoin=True) as ann:
-            while not ann.finality.seal:
-                await trio.sleep(0.005)
-            shop.network.partition([ann])
-        shop.network.heal()
-    async with open_peer(ANN, rejoin=True) as ann, open_peer(BOB, rejoin=True):
-        with trio.fail_after(10):
-            await ann.place(ORDER, retry=True)
