@@ -165,6 +165,10 @@ class Link:
     """
     has_said_goodbye: bool = field(default=False, init=False)
     """Whether the remote peer has announced that it stops. Only ``peering`` writes this."""
+    has_lost_double_dial: bool = field(default=False, init=False)
+    """Whether a link that opened with it in the other direction has replaced it. Only ``peering``
+    writes this.
+    """
     must_slow_down: bool = field(default=False, init=False)
     """Whether we ask the remote peer to sign fewer orders. Only ``fair_share`` writes this."""
     heard_us: int = field(init=False)

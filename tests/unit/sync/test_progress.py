@@ -67,6 +67,28 @@ def test_only_the_latest_defaults_of_the_latest_peers_are_remembered(monkeypatch
     assert defaults_us == {key(2).peer_id: [peer.now_us] * 2, key(4).peer_id: [peer.now_us]}
 
 
+@pytest.mark.parametrize(
+    ("dialled", "is_awaited"),
+    [([True, False, None, True, False], True), ([False, False, False], False)],
+    ids=["simultaneous dials", "the same end dials again"],
+)
+def test_only_the_loser_of_a_simultaneous_dial_may_be_replaced_without_a_default(
+    dialled, is_awaited
+):
+    peer = Peer(b"contact")
+    for link, is_ours in enumerate(dialled):
+        if is_ours is None:
+            peer.handle(LinkDown(link - 1))
+        else:
+            peer.link(link, 2, b"other", dialled=is_ours)
+    peer.link(9, 3, b"third", dialled=False)
+    peer.receive(9, ping())
+    peer.receive(9, AllHeads(()))
+    peer.fire_timers(1_500_000)
+    assert len(peer.protocol.links) == 2
+    assert peer.protocol.caught_up != is_awaited
+
+
 class AwaitingReplay(Peer):
     """A peer that has its link's backlog, but not yet the replay for it."""
 
