@@ -54,28 +54,32 @@ async def seconds_to_finalize(peer):
     return trio.current_time() - began
 
 
-async def stop_during_the_members_delivery(shop, how):
-    async with shop.open(MEMBER, ANN, BOB) as member:
+async def stop_during_the_members_delivery(shop, how, *, member_late_s):
+    store = gb.MemoryStore()
+    async with shop.open(MEMBER, ANN, BOB, store=store) as member:
         async with shop.start(ANN, rejoin=False) as ann, shop.start(BOB, rejoin=False):
             await place(ann, 5)
         shop.back_up()
         async with shop.start(ANN) as ann, shop.start(BOB) as bob:
             await place(member, 80)
             await gb.wait_until_equal([ann, bob, member])
-        shop.lose(ANN, how)
-        shop.lose(BOB, how)
-        async with shop.start(ANN) as ann, shop.start(BOB) as bob:
+    shop.lose(ANN, how)
+    shop.lose(BOB, how)
+    async with shop.start(ANN) as ann, shop.start(BOB) as bob:
+        await trio.sleep(member_late_s)
+        async with shop.open(MEMBER, ANN, BOB, store=store) as member:
             while min(ann.finality.seal, bob.finality.seal) <= 10:
                 await trio.sleep(0.005)
             shop.network.partition([member])
             assert max(ann.finality.seal, bob.finality.seal) < member.finality.seal
+        await trio.sleep(5)  # in which their logs are confirmed
 
 
-@pytest.mark.parametrize("how", ["empty", "backup", "corrupt"])
+@pytest.mark.parametrize(("how", "late_s"), [("empty", 0), ("backup", 2.5), ("corrupt", 0)])
 @virtual_time
-async def test_members_claim_outlasts_restarts_until_one_run_has_waited(how, tmp_path):
+async def test_members_claim_outlasts_restarts_until_one_run_has_waited(how, late_s, tmp_path):
     shop = Witnesses(tmp_path, ANN, BOB)
-    await stop_during_the_members_delivery(shop, how)
+    await stop_during_the_members_delivery(shop, how, member_late_s=late_s)
     async with shop.start(ANN), shop.start(BOB):
         await trio.sleep(8)
     async with shop.start(ANN) as ann, shop.start(BOB):
