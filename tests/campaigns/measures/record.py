@@ -15,7 +15,7 @@ from unittest.mock import patch
 import cbor2
 
 import gossipbook as gb
-from gossipbook.experiments.worlds._watching import Trades
+from gossipbook.experiments.worlds._watching import Books, Trades
 from gossipbook.framework import interface
 from gossipbook.log.entry import decode_run
 from gossipbook.peer_view import PeerView
@@ -93,8 +93,13 @@ def recording():
         records[-1].trades_counted_us = watcher.cluster.now_us
         return measures(watcher)
 
+    def count_rollbacks(watcher, measures=Books.measures):
+        records[-1].rollbacks_counted_us = watcher.cluster.now_us
+        return measures(watcher)
+
     with (
         patch.object(gb.sim, "Cluster", recorded),
+        patch.object(Books, "measures", count_rollbacks),
         patch.object(Trades, "measures", count_trades),
         patch.object(gb.sim.SimulatedPeer, "root", property(read_root)),
     ):
@@ -115,6 +120,8 @@ class Record:
         """When the run ended. The record goes on for as long as the cluster runs."""
         self.trades_counted_us = inf
         """Churn can outlast that moment, and each peer that it restarts emits its trades anew."""
+        self.rollbacks_counted_us = inf
+        """Churn can outlast that moment too, so that some peers are down."""
         self._current = {}
         driver = cluster._driver
         _spy(driver, "execute", after=self._after_step)
