@@ -171,8 +171,7 @@ def test_members_that_have_all_moved_are_told_of_lan_which_reunites_them(market)
     market.seat_three()
     for number, name in enumerate(market.running, 1):
         market.move(name, f"10.7.0.{number}")
-    market.until(lambda name: "--lan" in market.running[name].logged(), "each is told")
-    assert "--lan" in market.shown("bob", "peers")
+    market.until(lambda name: "--lan" in market.shown(name, "peers"), "each is told")
     market.stop(*market.running)
 
     market.move("cat", None)  # it wakes before its Wi-Fi does
