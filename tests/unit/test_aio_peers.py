@@ -6,6 +6,7 @@ import inspect
 import pytest
 import trio
 from support.scenario import GENESIS, limit
+from support.shop import ORDER, Shop
 from support.trio_peers import keypair
 from unit.test_aio import asyncio_test, crash, is_the_crash, no_thread_is_left, trio_threads  # noqa: F401
 
@@ -158,3 +159,15 @@ async def test_run_programs_works_inside_a_running_event_loop():
     schedule = testing.Schedule(1, gb.Link(), (0.001, 0.001), (0, 0), (testing.RunFor(100),))
     timeline = testing.run_programs(schedule, GENESIS, {0: lambda peer: peer.submit(limit())})
     assert "stored as #0.0" in timeline
+
+
+@pytest.mark.long
+def test_peer_takes_the_path_of_a_key_file(tmp_path):
+    key_path, store = tmp_path / "ann.key", tmp_path / "ann.db"
+
+    async def trade():
+        async with aio.open_peer(Shop().genesis, key_path, store=store) as ann:
+            await ann.submit(ORDER)
+            return await ann.entry_count()
+
+    assert [asyncio.run(trade()) for _ in range(2)] == [1, 2]

@@ -1,6 +1,5 @@
 """``open_peer`` with a key's path knows an unused key from a lost store."""
 
-import asyncio
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -12,7 +11,6 @@ from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook import aio
 
 pytestmark = pytest.mark.long
 
@@ -140,12 +138,3 @@ async def test_store_without_its_key_is_refused_with_a_remedy_that_works():
     lose_store(Path(), "ann")
     async with Shop().open(ANN, **FILES) as ann:
         assert await seconds_to_submit(ann) < 0.5
-
-
-def test_asyncio_takes_a_path_too():
-    async def trade():
-        async with aio.open_peer(Shop().genesis, "ann.key", store="ann.db") as ann:
-            await ann.submit(ORDER)
-            return await ann.entry_count()
-
-    assert [asyncio.run(trade()) for _ in range(2)] == [1, 2]
