@@ -24,6 +24,7 @@ from campaigns.e2e.namespaces import (
 )
 
 from bench.worlds._members import Member
+from gossipbook import UsageError
 
 pytestmark = pytest.mark.long
 
@@ -172,6 +173,9 @@ def test_members_that_have_all_moved_are_told_of_lan_which_reunites_them(market)
     for number, name in enumerate(market.running, 1):
         market.move(name, f"10.7.0.{number}")
     market.until(lambda name: "--lan" in market.shown(name, "peers"), "each is told")
+    with pytest.raises(UsageError, match="no peer is linked"):
+        market.ask("bob", "wait equal --within 15")
+    market.until(lambda name: "--lan" in market.running[name].logged(), "a wait tells", ["bob"])
     market.stop(*market.running)
 
     market.move("cat", None)  # it wakes before its Wi-Fi does

@@ -14,6 +14,7 @@ from support.unconfigured import program_with
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.cli.prompt.commands.waiting import wait_at_most
 
 pytestmark = pytest.mark.long
 
@@ -116,8 +117,9 @@ CALLS = {
     "bill": lambda peer: peer.bill("TEA"),
     "closed": lambda peer: peer.wait_until_closed("TEA"),
     "listed": lambda peer: peer.wait_until_listed("JAM"),
+    "prompt's wait": lambda peer: wait_at_most(peer, 3_600, lambda: peer.caught_up),
 }
-PLAIN_CALLS = "caught up", "submit"
+PLAIN_CALLS = "caught up", "submit", "prompt's wait"
 
 OBSTACLES = [
     (wrong_address, CALLS, "'bop'.*Check the addresses"),
@@ -126,7 +128,11 @@ OBSTACLES = [
     (copied_key, CALLS, "another process uses this key; stop one"),
     (slow_clock, ["caught up", "submit", "place"], "clock is .* behind.*NTP"),
     (slow_clock_of_two, ["caught up"], "clock is (slow|7200.0 s behind).*NTP"),
-    (lost_link, ["caught up", "place", "closed"], "waits for a link: .*bob.*Check the addresses"),
+    (
+        lost_link,
+        ["caught up", "place", "closed", "prompt's wait"],
+        "waits for a link: .*bob.*Check the addresses",
+    ),
     (full_disk, ["submit", "place"], "free disk space"),
     (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
     (no_obstacle, ["listed"], "to list JAM.*check the symbol"),

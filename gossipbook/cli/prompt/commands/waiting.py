@@ -1,6 +1,7 @@
 """The prompt's `wait`, with which scripts block until a condition holds."""
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Any
 
@@ -76,15 +77,14 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
 
 async def wait_at_most(peer: gb.Peer, limit_s: float, condition: Callable[[], bool]) -> bool:
     """Return whether the condition holds in time. The time starts anew after a recovery wait."""
+    until = partial(inspection.wait_until, peer, is_call=True)
     with trio.move_on_after(limit_s) as timeout:
-        await inspection.wait_until(peer, lambda: condition() or inspection.recovery_wait(peer))
+        await until(lambda: condition() or inspection.recovery_wait(peer))
         if inspection.recovery_wait(peer):
             timeout.deadline = inf
-            await inspection.wait_until(
-                peer, lambda: condition() or not inspection.recovery_wait(peer)
-            )
+            await until(lambda: condition() or not inspection.recovery_wait(peer))
             timeout.deadline = trio.current_time() + limit_s
-            await inspection.wait_until(peer, condition)
+            await until(condition)
     return not timeout.cancelled_caught
 
 
