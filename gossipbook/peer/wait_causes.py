@@ -166,11 +166,14 @@ class WaitCauses:
         stall = self._protocol.consensus.witness_monitor.diagnose()
         seal = self._protocol.replica.sealed.number
         is_explained = stall.cause not in ("unknown", "behind", "slow")
+        text = stall.tell(self._name_of)
+        if advice := lan_advice(self._driver):
+            text += f". Or, {advice}"
         return Cause(
             ("stall", seal) if self._protocol.is_linked else "outage",
-            stall.tell(self._name_of),
+            text,
             patience_s=0 if is_explained else DIAGNOSIS_S,
-            log_level=None,
+            log_level=None if advice is None else logging.WARNING,
         )
 
     def _slow_submission(self) -> Cause | None:

@@ -243,6 +243,20 @@ async def test_wait_for_a_stored_address_is_logged():
 
 
 @virtual_time
+async def test_stall_without_a_link_advises_lan_once_also_if_a_call_waits_later():
+    log = io.StringIO()
+    async with open_town([BOB], handlers=[logging.StreamHandler(log)]) as town:
+        ann = await no_obstacle(town)
+        ann.join("192.168.1.2:7000")
+        town.network.partition([ann])
+        await ann.submit(ORDER)
+        await trio.sleep(30)
+        with trio.move_on_after(30):
+            await ann.wait_until_caught_up()
+        assert log.getvalue().count("--lan") == 1
+
+
+@virtual_time
 async def test_long_download_reports_its_progress_every_ten_seconds():
     async with open_town(link=gb.Link(latency=0.01, bandwidth=4_000)) as town:
         for _ in range(1_799):
