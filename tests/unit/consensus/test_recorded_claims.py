@@ -17,9 +17,10 @@ CAT, MEMBER = 3, 4
 class Witnesses(Shop):
     """A market with a member that is no witness, and with lines on which seals take a while."""
 
-    def __init__(self, folder, *numbers):
+    def __init__(self, folder, *numbers, is_open=False):
         witnesses = [key(number).peer_id for number in numbers]
-        super().__init__(witnesses=witnesses, members=[*witnesses, key(MEMBER).peer_id])
+        members = None if is_open else [*witnesses, key(MEMBER).peer_id]
+        super().__init__(witnesses=witnesses, members=members)
         self.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=16_000))
         self.stores = {number: folder / str(number) / "peer.db" for number in numbers}
         self.backups = {}
@@ -57,8 +58,9 @@ async def seconds_to_finalize(peer):
 async def stop_during_the_members_delivery(shop, how, *, member_late_s):
     store = gb.MemoryStore()
     async with shop.open(MEMBER, ANN, BOB, store=store) as member:
-        async with shop.start(ANN, rejoin=False) as ann, shop.start(BOB, rejoin=False):
-            await place(ann, 5)
+        async with shop.start(ANN, rejoin=False) as ann, shop.start(BOB, rejoin=False) as bob:
+            await place(ann, 3)
+            await place(bob, 2)
         shop.back_up()
         async with shop.start(ANN) as ann, shop.start(BOB) as bob:
             await place(member, 80)
@@ -75,10 +77,15 @@ async def stop_during_the_members_delivery(shop, how, *, member_late_s):
         await trio.sleep(5)  # in which their logs are confirmed
 
 
-@pytest.mark.parametrize(("how", "late_s"), [("empty", 0), ("backup", 2.5), ("corrupt", 0)])
+@pytest.mark.parametrize(
+    ("how", "late_s", "is_open"),
+    [("empty", 0, False), ("backup", 2.5, False), ("backup", 2.5, True), ("corrupt", 0, False)],
+)
 @virtual_time
-async def test_members_claim_outlasts_restarts_until_one_run_has_waited(how, late_s, tmp_path):
-    shop = Witnesses(tmp_path, ANN, BOB)
+async def test_members_claim_outlasts_restarts_until_one_run_has_waited(
+    how, late_s, is_open, tmp_path
+):
+    shop = Witnesses(tmp_path, ANN, BOB, is_open=is_open)
     await stop_during_the_members_delivery(shop, how, member_late_s=late_s)
     async with shop.start(ANN), shop.start(BOB):
         await trio.sleep(8)
