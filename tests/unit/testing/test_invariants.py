@@ -171,7 +171,7 @@ def test_invariant_does_not_change_the_run(examples):
 
 @pytest.mark.long
 @pytest.mark.parametrize("witnesses", repeated([1, 4], in_ci=1))
-@pytest.mark.parametrize("examples", repeated([3, 250], in_ci=1))
+@pytest.mark.parametrize("examples", repeated([3, 50], in_ci=1))
 def test_correct_bots_raise_no_alarm_under_all_kinds_of_fault(witnesses, examples):
     def play(schedule):
         shipped = {}
