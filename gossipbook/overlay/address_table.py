@@ -14,7 +14,9 @@ takes no address that may still work, and none at which we await a regular.
 A refused claim may still be true. Where the holder is in doubt, the address is therefore
 expedited (``known_peer.py``), and our own dial shows who is there.
 
-A bootstrap address keeps its record when its peer moves, since it may be an alias of that peer.
+A bootstrap address keeps its record when its peer moves, since it may be an alias of that peer. So
+does an address at which we have reached a lasting peer, while only gossip says that it has moved:
+that gossip may be older than our dial. Such an address is *displaced*.
 """
 
 from collections.abc import Collection
@@ -43,6 +45,7 @@ class AddressTable:
         self._standings = standings
         self.by_address: dict[Address, KnownPeer] = {}
         self.by_peer: dict[PeerId, KnownPeer] = {}
+        self.displaced: dict[PeerId, KnownPeer] = {}
         self.unidentified_count = 0
         """The number of addresses without a known peer id."""
         self.lapsed_count = 0
@@ -53,6 +56,8 @@ class AddressTable:
         """Apply the table above, and return the address's record if the peer now holds it. The
         addresses of the ``kept`` peers are never abandoned.
         """
+        if source is not Source.GOSSIP and peer_id in self.displaced:
+            self._vacate(self.displaced[peer_id])
         old = self.by_peer.get(peer_id)
         if old is not None:
             if old.address == address:
@@ -106,8 +111,12 @@ class AddressTable:
         return not held.is_reachable and held.peer_id != claimant and self.is_vacated(held)
 
     def _assign(self, peer_id: PeerId, address: Address, source: Source) -> KnownPeer:
-        if peer_id in self.by_peer:
-            self._vacate(self.by_peer[peer_id])
+        if (old := self.by_peer.get(peer_id)) is not None:
+            if source is Source.GOSSIP and self._outlasts_gossip(old):
+                self._unindex(old)
+                self.displaced[peer_id] = old
+            else:
+                self._vacate(old)
         known = self.by_address.get(address)
         if known is not None and (known.bootstrap or source is Source.OUR_DIAL):
             self._unindex(known)
@@ -119,6 +128,10 @@ class AddressTable:
         self.by_peer[peer_id] = known
         return known
 
+    def _outlasts_gossip(self, known: KnownPeer) -> bool:
+        has_room = len(self.by_address) < self._limit  # or filling the table would hide every move
+        return has_room and known.has_worked and self._standings.has_lasted(known.peer_id)
+
     def _vacate(self, known: KnownPeer) -> None:
         if known.bootstrap:
             self._unindex(known)
@@ -126,7 +139,7 @@ class AddressTable:
             self.remove(known)
 
     def is_vacated(self, known: KnownPeer) -> bool:
-        """Return whether this is a bootstrap address whose peer has moved."""
+        """Return whether this is a bootstrap or displaced address whose peer has moved."""
         return known.peer_id is not None and self.by_peer.get(known.peer_id) is not known
 
     def is_spare(self, known: KnownPeer, kept: Collection[PeerId]) -> bool:
@@ -164,3 +177,5 @@ class AddressTable:
             self.unidentified_count -= 1
         elif not self.is_vacated(known):
             del self.by_peer[known.peer_id]
+        elif self.displaced.get(known.peer_id) is known:
+            del self.displaced[known.peer_id]

@@ -29,6 +29,7 @@ LATER_FAULTS = {
     94723494437: "a peer moves to a past visitor's address, which nobody then passes on",
     94723494559: "a dial fails just after its peer has dialled in, whose address turns dormant",
     2265: "two sites that were apart for weeks dial each other only every ten minutes",
+    480645430691: "gossip of a witness's earlier address ends the dials to its present one",
 }
 
 

@@ -76,6 +76,43 @@ def test_peer_returns_to_its_bootstrap_address():
     assert table.claim(b"linked", b"there", Source.ITS_PEER) is named
 
 
+@pytest.mark.parametrize(
+    ("holder", "history", "is_kept"),
+    [
+        (b"regular", "worked, failed", True),
+        (b"former regular", "worked, failed", True),
+        (b"regular", "failed", False),
+        (b"visitor", "worked, failed", False),
+    ],
+)
+def test_gossip_of_a_move_keeps_the_address_at_which_a_regular_was_reached(
+    holder, history, is_kept
+):
+    table = new_table()
+    hold(table, holder, history)
+    assert table.claim(holder, b"elsewhere", Source.GOSSIP) is table.by_peer[holder]
+    assert (b"there" in table.by_address) == is_kept
+
+
+@pytest.mark.parametrize("source", [Source.ITS_PEER, Source.OUR_DIAL])
+@pytest.mark.parametrize("address", [b"there", b"elsewhere", b"third"])
+def test_displaced_address_goes_once_its_peer_is_met(source, address):
+    table = new_table()
+    hold(table, b"regular", "worked, failed")
+    table.claim(b"regular", b"elsewhere", Source.GOSSIP)
+    known = table.claim(b"regular", address, source)
+    assert table.by_address == {address: known} and not table.displaced
+
+
+def test_full_table_follows_gossip_of_a_move_without_growing():
+    table = new_table()
+    hold(table, b"regular", "worked, failed")
+    for number in range(9):
+        table.claim(number, number, Source.GOSSIP)
+    assert table.claim(b"regular", b"elsewhere", Source.GOSSIP)
+    assert len(table.by_address) == 10
+
+
 def test_linked_peers_swap_their_addresses():
     table = new_table()
     table.claim(b"lasting", b"first", Source.ITS_PEER)
@@ -94,14 +131,18 @@ def test_table_stays_consistent_and_keeps_every_bootstrap_address(steps):
     table, named = new_table(), []
     for action, peer, address in steps:
         if isinstance(action, Source):
-            table.claim(peer, address, action)
+            known = table.claim(peer, address, action)
+            if known and action is Source.OUR_DIAL:
+                known.record_success()
         elif action == "name":
             named.append(table.add_bootstrap(address))
         elif known := table.by_address.get(address):
             known.record_failure(0, "")
             table.begin_lapse(known)
     records = table.by_address.values()
-    assert {*records} == {*named, *table.by_peer.values()}
+    assert {*records} == {*named, *table.by_peer.values(), *table.displaced.values()}
+    assert all(known.peer_id == peer for peer, known in table.displaced.items())
+    assert all(map(table.is_vacated, table.displaced.values()))
     assert all(known.peer_id == peer != b"own" for peer, known in table.by_peer.items())
     assert table.lapsed_count == sum(known.has_lapsed for known in records)
     assert table.unidentified_count == sum(known.peer_id is None for known in records)
