@@ -181,7 +181,7 @@ def test_final_reads_and_expiry_events_match_the_reference_model(seed: int) -> N
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(25), in_ci=1))
+@pytest.mark.parametrize("seed", repeated(range(100), in_ci=1))
 @pytest.mark.parametrize("sealed", [True, False], ids=["sealed", "open"])
 def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed: bool) -> None:
     scenario = Scenario(seed, sealed=sealed)
