@@ -16,7 +16,7 @@ expedited (``known_peer.py``), and our own dial shows who is there.
 
 A bootstrap address keeps its record when its peer moves, since it may be an alias of that peer. So
 does an address at which we have reached a lasting peer, while only gossip says that it has moved:
-that gossip may be older than our dial. Such an address is *displaced*.
+that gossip may be older than our dial. Such an address is *displaced*, and counts as no peer.
 """
 
 from collections.abc import Collection
@@ -56,8 +56,8 @@ class AddressTable:
         """Apply the table above, and return the address's record if the peer now holds it. The
         addresses of the ``kept`` peers are never abandoned.
         """
-        if source is not Source.GOSSIP and peer_id in self.displaced:
-            self._vacate(self.displaced[peer_id])
+        if peer_id in self.displaced:
+            self._settle_displaced(peer_id, address, source)
         old = self.by_peer.get(peer_id)
         if old is not None:
             if old.address == address:
@@ -76,6 +76,20 @@ class AddressTable:
             self._refuse(held, peer_id, source)
             return None
         return self._assign(peer_id, address, source)
+
+    def _settle_displaced(self, peer_id: PeerId, address: Address, source: Source) -> None:
+        """Reinstate a displaced address that is claimed again, with its history. Give it up if its
+        peer is met elsewhere.
+        """
+        displaced, gossiped = self.displaced[peer_id], self.by_peer.get(peer_id)
+        is_met = source is not Source.GOSSIP
+        if displaced.address != address:
+            if is_met:
+                self._vacate(displaced)
+        elif is_met or gossiped is None or not gossiped.is_reachable:
+            if gossiped is not None:
+                self._vacate(gossiped)
+            self.by_peer[peer_id] = self.displaced.pop(peer_id)
 
     def _yields(
         self, held: KnownPeer, claimant: PeerId, source: Source, kept: Collection[PeerId]

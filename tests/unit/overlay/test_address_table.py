@@ -104,6 +104,17 @@ def test_displaced_address_goes_once_its_peer_is_met(source, address):
     assert table.by_address == {address: known} and not table.displaced
 
 
+@pytest.mark.parametrize("source", Source)
+def test_displaced_address_is_reinstated_with_its_history(source):
+    table = new_table()
+    known = hold(table, b"regular", "worked, failed")
+    false = table.claim(b"regular", b"elsewhere", Source.GOSSIP)
+    assert table.claim(b"regular", b"there", Source.GOSSIP) is None, "the other is still untried"
+    false.record_failure(0, "")
+    assert table.claim(b"regular", b"there", source) is known
+    assert table.by_address == {b"there": known} and table.by_peer == {b"regular": known}
+
+
 def test_full_table_follows_gossip_of_a_move_without_growing():
     table = new_table()
     hold(table, b"regular", "worked, failed")
