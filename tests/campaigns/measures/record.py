@@ -15,6 +15,7 @@ from unittest.mock import patch
 import cbor2
 
 import gossipbook as gb
+from gossipbook.experiments.worlds._traffic import Traffic
 from gossipbook.experiments.worlds._watching import Books, Trades
 from gossipbook.framework import interface
 from gossipbook.log.entry import decode_run
@@ -97,9 +98,15 @@ def recording():
         records[-1].rollbacks_counted_us = watcher.cluster.now_us
         return measures(watcher)
 
+    def sample_traffic(watcher, sample=Traffic._sample):
+        record = records[-1]
+        record.frames_sampled[record.cluster.now_us] = len(record.frames)
+        sample(watcher)
+
     with (
         patch.object(gb.sim, "Cluster", recorded),
         patch.object(Books, "measures", count_rollbacks),
+        patch.object(Traffic, "_sample", sample_traffic),
         patch.object(Trades, "measures", count_trades),
         patch.object(gb.sim.SimulatedPeer, "root", property(read_root)),
     ):
@@ -122,6 +129,8 @@ class Record:
         """Churn can outlast that moment, and each peer that it restarts emits its trades anew."""
         self.rollbacks_counted_us = inf
         """Churn can outlast that moment too, so that some peers are down."""
+        self.frames_sampled = {}
+        """How many frames preceded each sample. More may follow within the same microsecond."""
         self._current = {}
         driver = cluster._driver
         _spy(driver, "execute", after=self._after_step)
