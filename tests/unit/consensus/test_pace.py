@@ -122,6 +122,21 @@ def test_steady_load_on_fast_links_shares_seals():
     assert 15 <= cluster.peers[0].finality.seal - before <= 21
 
 
+def test_order_that_was_signed_offline_does_not_slow_later_ones():
+    keys = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(3)]
+    ids = [key.peer_id for key in keys]
+    genesis = gb.Genesis("pace", GENESIS.markets, ids, witnesses=ids[:1])
+    cluster = gb.sim.Cluster(genesis, peers=3, keypairs=keys, link=LAN, store_delay=(0, 0))
+    cluster.run_for(4)
+    cluster.crash(0)
+    cluster.run_for(1)
+    cluster.submit(1, limit())
+    cluster.run_for(1)
+    cluster.restart(0)
+    cluster.run_for(5)
+    assert place(cluster, 2) < 0.02
+
+
 def test_entry_is_sealed_once_every_author_has_a_later_one():
     cluster = members(link=gb.Link((0.005, 0.005)), store_delay=(0, 0))
     assert place(cluster) > 0.023 + 3 * 0.005  # the minimum age, and three message delays
