@@ -61,6 +61,8 @@ class Life:
     pushed: set = field(default_factory=set)
     received: list = field(default_factory=list)
     events: list = field(default_factory=list)
+    correct_event_count: int | None = None
+    """How many of the events preceded its peer's becoming faulty, if it has."""
     changes: dict = field(default_factory=lambda: defaultdict(list))
 
     def note(self, at_us, **state):
@@ -174,6 +176,8 @@ class Record:
         if not peer.alive:
             return
         life, replica, now_us = self.life_of(peer), peer.replica, self.cluster.now_us
+        if not peer.correct and life.correct_event_count is None:
+            life.correct_event_count = len(life.events)
         life.events += [(now_us, out.event) for out in outputs if isinstance(out, interface.Emit)]
         lengths = {author: log.length for author, log in replica.logs.items()}
         for author, length in lengths.items() - life.lengths.items():
