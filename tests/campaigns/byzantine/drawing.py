@@ -149,9 +149,13 @@ def _with_guests(random, case):
 
 
 def _with_wrong_host_clock(random, case):
-    """Give the host one link and a wrong clock. She stays the sole witness."""
+    """Give the host one link and a wrong clock. She stays the sole witness.
+
+    In an open network no guest loses its store: without a link to her, it may rightly wait 44 s.
+    """
     world = replace(
         case.world,
+        store="kept" if case.world.is_open else case.world.store,
         host_clock_s=random.choice([-20, -3, 3, 20]),
         incidents=tuple(name for name in case.world.incidents if name in ("sleep", "corruption")),
         changes=tuple(name for name in case.world.changes if name != "promote"),
