@@ -100,6 +100,38 @@ def test_only_a_peer_with_few_links_that_nobody_dials_asks_for_addresses(dialled
     assert (Peers(()) in sent_messages(outputs, Peers)) == asks
 
 
+@pytest.mark.parametrize(
+    ("stay_s", "is_dialled_by_others", "asks"),
+    [(15, False, True), (3, False, False), (15, True, False)],
+)
+def test_peer_behind_nat_asks_at_once_when_it_loses_a_lasting_peer(
+    stay_s, is_dialled_by_others, asks
+):
+    peer = Peer(config=GossipConfig(peers_us=600_000_000))
+    peer.link(1, 2, b"server", dialled=not is_dialled_by_others)
+    peer.link(2, 3, b"before", dialled=True)
+    dials_of(peer, [], seconds=stay_s)
+    move = Peers(((key(3).peer_id, b"after"),))
+    assert not outputs_of(peer.receive(1, move) + peer.handle(TimerFired()), Dial)
+    outputs = peer.handle(LinkDown(2, "timed out")) + peer.handle(TimerFired())
+    assert (Peers(()) in sent_messages(outputs, Peers, 1)) == asks
+    assert [dial.address for dial in outputs_of(peer.receive(1, move), Dial)] == [b"after"]
+
+
+def test_flapping_peer_makes_us_ask_each_other_link_only_once():
+    peer = Peer(config=GossipConfig(peers_us=600_000_000))
+    peer.link(1, 2, b"first", dialled=True)
+    peer.link(2, 3, b"second", dialled=True)
+    peer.link(3, 4, b"flapping", dialled=False)
+    dials_of(peer, [], seconds=15)
+    outputs = []
+    for link in range(3, 20):
+        outputs += peer.handle(LinkDown(link, "reset")) + peer.handle(TimerFired())
+        peer.now_us += 20_000
+        peer.link(link + 1, 4, b"flapping", dialled=False)
+    assert sent_messages(outputs, Peers, 1) == sent_messages(outputs, Peers, 2) == [Peers(())]
+
+
 def throttled_peer(numbers):
     """Return a linked peer at which the addresses with these numbers have often failed."""
     peer = Peer()
