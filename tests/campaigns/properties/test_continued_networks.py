@@ -17,6 +17,7 @@ def test_witnesses_that_overlap_every_quorum_can_continue_the_network() -> None:
 @pytest.mark.long
 def test_state_is_preserved_across_listings_and_a_continuation() -> None:
     tally: Counter[str] = Counter()
-    for seed in (*range(6), 987_894_261_825):  # in the last, the maker cannot sign at first
+    maker_cannot_sign_at_first = 987_894_261_825, 17_279_838_478
+    for seed in (*range(6), *maker_cannot_sign_at_first):
         tally += play_listing_scenario(seed)
     assert tally["listed"] > 12 and tally["late orders seen"] and tally["late orders unseen"], tally

@@ -103,12 +103,13 @@ class ListingScenario(FaultScenario):
         orders.
         """
         cluster, (maker, *others, late) = self.cluster, self.cluster.peers
+        # After a restart, a sole witness may need the late peer to confirm its log.
+        self._wait(lambda: maker.can_submit, "the maker cannot sign")
         cluster.partition({late.index})
         self._place(late)
         self.wanted = self._finer()
         self._wait(self._approve, "the units are not revised")
         if others:
-            self._wait(lambda: maker.can_submit, "the maker cannot sign")
             cluster.approve(maker.index, gb.ListMarket(PENDING))
         self._place(maker)
         self._wait(lambda: maker.finality.complete, "the maker's entries are not final")
