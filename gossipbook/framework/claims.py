@@ -30,8 +30,9 @@ class ClaimPauses:
 class ClaimTimer:
     """Measures how long claims have kept us waiting without any progress.
 
-    One timer covers the claims of all peers. So a liar gains no time by linking again, or by using
-    further keys. ``progress`` is a number that only real data can change, such as a log's length.
+    One timer covers the claims of all peers. So until a ``reset``, a liar gains no time by linking
+    again, or by using further keys. ``progress`` is a number that only real data can change, such
+    as a log's length.
     """
 
     def __init__(self) -> None:
@@ -46,5 +47,5 @@ class ClaimTimer:
         return now_us - self._since_us
 
     def reset(self) -> None:
-        """Discard the time waited, because the claims cannot be backed yet."""
+        """Discard the time waited, because no claim stands, or none can be backed yet."""
         self._progress = None
