@@ -32,6 +32,7 @@ LATER_FAULTS = {
     480645430691: "gossip of a witness's earlier address ends the dials to its present one",
     480645431384: "a laptop hears of a move before its old link has timed out, and never again",
     480645431445: "after weeks, stored visitors outrank the only regular, which then forks",
+    489850619271: "a laptop is not told of a regular that has moved to a failing bootstrap address",
 }
 
 

@@ -78,6 +78,18 @@ def test_lasting_newcomer_is_introduced_once_to_older_links_that_it_may_be_unabl
     assert sent_messages(outputs, Peers, 1).count(Peers(((key(4).peer_id, b"newcomer"),))) == 1
 
 
+@pytest.mark.parametrize(("seconds", "is_shared"), [(2, False), (15, True)])
+def test_lasting_peers_claim_of_a_failing_bootstrap_address_is_shared(seconds, is_shared):
+    peer = Peer()
+    peer.handle(Learn(b"named"))
+    peer.handle(DialFailed(b"named"))
+    peer.link(1, 2, b"named", dialled=False)
+    dials_of(peer, [], seconds=seconds)
+    outputs = peer.link(2, 3, None, dialled=False)
+    claim = Peers(((key(2).peer_id, b"named"),))
+    assert (claim in sent_messages(outputs, Peers, 2)) == is_shared
+
+
 @pytest.mark.parametrize(
     ("dialled", "dead", "asks"),
     [
