@@ -90,6 +90,17 @@ def test_lasting_peers_claim_of_a_failing_bootstrap_address_is_shared(seconds, i
     assert (claim in sent_messages(outputs, Peers, 2)) == is_shared
 
 
+def test_claim_of_an_absent_regulars_address_is_not_shared():
+    peer = Peer()
+    peer.link(1, 2, b"regular", dialled=True)
+    dials_of(peer, [], seconds=15)
+    peer.handle(LinkDown(1, "reset"))
+    peer.link(2, 3, b"regular", dialled=False)
+    dials_of(peer, [], seconds=15)
+    samples = sent_messages(peer.link(3, 4, None, dialled=False), Peers, 3)
+    assert not any((key(3).peer_id, b"regular") in sample.peers for sample in samples)
+
+
 @pytest.mark.parametrize(
     ("dialled", "dead", "asks"),
     [
