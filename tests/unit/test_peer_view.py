@@ -340,3 +340,32 @@ async def test_pickling_a_receipt_freezes_its_count_of_acknowledging_peers() -> 
         assert (early.seen_by(), copy.deepcopy(receipt).seen_by()) == (0, 2)
         assert pickle.loads(pickle.dumps(receipt)).seen_by() == 2
         assert pickle.loads(pickle.dumps(early)).seen_by() == 0
+
+
+@virtual_time
+async def test_name_of_gives_the_name_or_eight_hex_digits() -> None:
+    async with gb.open_peers(GENESIS, 1) as (peer,):
+        peer.names[ALICE] = "alice"
+        assert (peer.name_of(ALICE), peer.name_of(BOB)) == ("alice", BOB.hex()[:8])
+        not_keys: list[Any] = ["alice", ALICE.hex(), ALICE[:4], None]
+        for not_a_key in not_keys:
+            with pytest.raises(gb.UsageError, match="give a peer_id"):
+                peer.name_of(not_a_key)
+
+
+def test_own_trades_follow_a_rollback() -> None:
+    cluster = gb.sim.Cluster(GENESIS, peers=3)
+    alice, bob, carol = cluster.peers
+    cluster.submit(alice.index, limit("sell", 10, 1))
+    cluster.run_until_converged()
+    cluster.partition([carol.index])
+    for buyer in carol, bob:
+        cluster.submit(buyer.index, limit("buy", 10, 1))
+        cluster.run_for(1)
+    assert [trade.buyer for trade in alice.trades("ONE", own=True)] == [bob.peer_id]
+    assert bob.trades("ONE", own=True) == alice.trades("ONE")
+    cluster.heal()
+    cluster.run_until_converged()
+    assert [trade.buyer for trade in alice.trades("ONE", own=True)] == [carol.peer_id]
+    assert bob.trades("ONE", own=True) == []
+    assert alice.trades("ONE", own=True, final=True) == []

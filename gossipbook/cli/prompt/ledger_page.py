@@ -5,7 +5,6 @@ from typing import Any
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, Line, Names, Tone, table
 from gossipbook.cli.common.settlement import (
-    buyer_and_seller,
     describe_beginning,
     describe_unresolved,
     trade_row,
@@ -25,7 +24,7 @@ async def answer_ledger(
     names = Names(peer)
     rows, tones = [], list[Tone]()
     for trade in page:
-        sides = buyer_and_seller(trade)
+        sides = trade.buyer, trade.seller
         time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
         rows.append((time, trade.price, trade.quantity, *map(names.peer, sides)))
         tones.append("good" if peer.peer_id in sides else "plain")

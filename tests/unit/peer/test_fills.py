@@ -1,4 +1,4 @@
-"""``Peer.fills`` and its filters: the newest fills, those after a cursor, and the final ones."""
+"""``Peer.fills`` and ``Peer.trades(own=True)``, with their filters: newest, cursor and final."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ async def sell(maker: gb.Peer, taker: gb.Peer, *lots: int) -> None:
         await gb.wait_until_equal([maker, taker])
 
 
-def lots(fills: list[gb.Fill]) -> list[Decimal]:
+def lots(fills: list[gb.Fill] | list[gb.Trade]) -> list[Decimal]:
     return [fill.quantity for fill in fills]
 
 
@@ -95,3 +95,39 @@ async def test_tentative_fill_makes_a_final_order_non_final() -> None:
         await until(lambda: alice.is_final(offer), "the fill is final, too")
         order = alice.order(offer.order_id)
         assert order is not None and order.final
+
+
+async def test_own_trades_omit_those_of_others_and_count_a_self_trade_once() -> None:
+    async with linked_peers(2, genesis=network_of(16_384)) as (alice, bob):
+        await sell(alice, bob, 1)
+        await sell(bob, alice, 2)
+        await sell(alice, alice, 3, 4)
+        await gb.wait_until_equal([alice, bob])
+        await sell(bob, bob, 5)
+        newest = [lots(alice.trades("ONE", last, own=True)) for last in (None, 0, 1, 2, 3, 9)]
+        assert newest == [[1, 2, 3, 4], [], [4], [3, 4], [2, 3, 4], [1, 2, 3, 4]]
+        assert [(trade.buyer, trade.seller) for trade in bob.trades("ONE", own=True)] == [
+            (bob.peer_id, alice.peer_id),
+            (alice.peer_id, bob.peer_id),
+            (bob.peer_id, bob.peer_id),
+        ]
+        await trio.sleep(1)
+        await bob.submit([limit("sell", 10, 6), limit("buy", 10, 6)])
+        assert lots(bob.trades("ONE", 2, own=True)) == [5, 6]
+        assert lots(bob.trades("ONE", 2, own=True, final=True)) == [2, 5]
+
+
+async def test_own_trades_span_checkpoints_and_end_where_history_is_pruned() -> None:
+    async with linked_peers(2, genesis=network_of(20)) as (alice, bob):
+        made = 0
+        while not alice.replica.market("ONE").retained.pruned_count:
+            made += 1
+            await sell(alice, bob, made)
+            await sell(bob, bob, 99)
+            await trio.sleep(0.5)
+        assert alice.replica.market("ONE")._retired
+        expected = [quantity for quantity in lots(alice.trades("ONE")) if quantity != 99]
+        assert 1 < len(expected) < made
+        assert lots(alice.trades("ONE", own=True)) == expected
+        for last in range(1, made):
+            assert lots(alice.trades("ONE", last, own=True)) == expected[-last:]
