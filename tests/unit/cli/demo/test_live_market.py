@@ -138,6 +138,28 @@ def test_tentative_trades_are_resolved_after_the_partition_heals(monkeypatch):
     assert seen == final + gone > 0
 
 
+@pytest.mark.long
+def test_without_witnesses_the_sides_of_a_partition_converge_on_one_root(monkeypatch):
+    monkeypatch.setattr(live_market, "CONNECTED_S", 1.0)
+    monkeypatch.setattr(live_market, "PARTITION_S", 2.0)
+    monkeypatch.setattr(live_market, "ORDERS_PER_S", 30.0)
+    narration = []
+
+    def show(at_s, sentence):
+        narration.append(sentence)
+        if "both have" in sentence:
+            signal.raise_signal(signal.SIGINT)
+
+    market = live_market.LiveMarket(
+        MARKETS[:1], NAMES[:5], gb.Link(), 1, show, opens=False, has_witnesses=False
+    )
+    assert market.run() == signal.SIGINT
+    here, there = re.findall(r"\b[0-9a-f]{8}\b", narration[5])
+    assert here != there
+    assert re.fullmatch(r"both have the root \w{8}; .* \d+ at alice, \d+ at bob", narration[6])
+    assert "final" not in " ".join(narration)
+
+
 @pytest.mark.parametrize(
     ("options", "words"),
     [
