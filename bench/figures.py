@@ -1,5 +1,6 @@
-"""The simulated figures of docs/design/performance.md that `make ratios` compares with a release.
+"""The documented, simulated figures that `make ratios` compares with a release.
 
+They are in docs/design/performance.md and bench/measurements.md.
 A row costs two runs in every comparison, so the list omits rows that take long or resemble another.
 """
 

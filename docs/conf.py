@@ -11,6 +11,7 @@ an orphaned page or a broken link fails the build::
 from __future__ import annotations
 
 import importlib.metadata
+import re
 import sys
 from inspect import isasyncgenfunction, unwrap
 from pathlib import Path
@@ -56,6 +57,7 @@ html_show_sphinx = False
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", show_whole_docstrings)
+    app.connect("source-read", offer_measurements_as_download)
     app.connect("autodoc-process-signature", adjust_signature)
     app.connect("autodoc-skip-member", skip_fields_of_named_tuples)
     app.connect("autodoc-process-docstring", mark_literal_blocks)
@@ -65,6 +67,11 @@ def setup(app: Sphinx) -> None:
 
 def show_whole_docstrings(app: Sphinx, page: str, source: list[str]) -> None:
     source[0] = to_sphinx_source(source[0])
+
+
+def offer_measurements_as_download(app: Sphinx, page: str, source: list[str]) -> None:
+    """Turn links to bench/measurements.md into downloads, since that page is not in the site."""
+    source[0] = re.sub(r"\]\(([./]+bench/measurements\.md)[^)]*\)", r"](path:\1)", source[0])
 
 
 def adjust_signature(

@@ -1,4 +1,4 @@
-"""The list of compared figures matches the performance page and the scenarios."""
+"""The list of compared figures matches the pages that give them, and the scenarios."""
 
 import re
 
@@ -8,16 +8,20 @@ from support.programs import ROOT
 from bench.figures import TABLES
 from gossipbook.experiments.measures import CAPTIONS
 
-PAGE = (ROOT / "docs/design/performance.md").read_text()
+PAGES = "docs/design/performance.md", "bench/measurements.md"
+TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
 IN_REAL_TIME = {
     "Throughput",
     "The longest step",
     "Beside Serf",
     "Resources",
     "Memory and start time",
+    "A million orders",
+    "Many handovers",
 }
 NOT_COMPARED = {
     *IN_REAL_TIME,
+    "Further measurements",  # a table of contents
     "Counted work",  # has a comparison of its own
 }
 
@@ -25,14 +29,14 @@ each_table = pytest.mark.parametrize("table", TABLES, ids=lambda table: table.co
 
 
 @each_table
-def test_page_quotes_each_compared_command(table):
-    assert f"`{table.command}`" in PAGE
+def test_pages_quote_each_compared_command(table):
+    assert f"`{table.command}`" in TEXT
 
 
 def test_each_section_with_a_simulated_table_is_compared():
     uncompared = {
         section.partition("\n")[0]
-        for section in re.split(r"\n#+ ", PAGE)
+        for section in re.split(r"\n#+ ", TEXT)
         if "\n|---" in section and not any(f"`{table.command}`" in section for table in TABLES)
     }
     assert uncompared <= NOT_COMPARED

@@ -31,6 +31,7 @@ PAGES_OUTSIDE_DOCS = [
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "bench/README.md",
+    "bench/measurements.md",
     "examples/README.md",
     "tests/README.md",
 ]
