@@ -74,7 +74,7 @@ def test_installed_traders_are_measured_without_hypothesis(python, tmp_path):
 
 
 def test_guide_shows_the_settings_of_the_traders_study():
-    guide = (ROOT / "docs/guides/experiments.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/testing_finality.md").read_text(encoding="utf-8")
     section = guide.split("## One program, three uses")[1]
     shown = tomllib.loads(section.split("```toml\n")[1].split("```")[0])
     study = tomllib.loads((ROOT / "examples/zero_intelligence/study.toml").read_text())

@@ -129,10 +129,41 @@ async def test_equivalents_of_ccxt_run():
                 await value
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("side", "funds", "quantity"),
+    [
+        ("sell", None, -10),
+        ("sell", gb.Funds(quantity=5), -5),
+        ("buy", None, 10),
+        ("buy", gb.Funds(cash=500), 5),
+    ],
+)
+@virtual_time
+async def test_only_funds_keep_a_limit_when_a_late_order_undoes_a_cancel(side, funds, quantity):
+    table = {testing.peer_key(0): gb.Funds(quantity=100, cash=10_000), testing.peer_key(1): funds}
+    genesis = gb.Genesis("taught", [gb.Market("TEA", funds=table if funds else None)])
+    quote = gb.LimitOrder("TEA", side, price=100, quantity=5)
+    take = gb.LimitOrder("TEA", "buy" if side == "sell" else "sell", price=100, quantity=10)
+    async with testing.open_cluster(genesis, 2) as cluster:
+        taker, bot = cluster.peers
+        first = await bot.submit(quote)
+        await cluster.wait_until_converged()
+        cluster.partition({0})
+        await taker.submit(take)
+        await trio.sleep(1)
+        await bot.submit([gb.CancelOrder(first.order_id), quote])
+        assert bot.position("TEA").quantity == 0 and len(bot.orders()) == 1
+        cluster.heal()
+        await cluster.wait_until_converged()
+        assert bot.position("TEA").quantity == quantity
+
+
 # ---------------------------------------------------------------- under generated faults
 
 EXAMPLES = 300
 TRADING_GUIDE = "docs/guides/trading_program.md"
+FINALITY_GUIDE = "docs/guides/testing_finality.md"
 TEA = gb.Genesis("taught", [gb.Market("TEA")])
 MEMBERS = {name: gb.Keypair.generate().peer_id for name in ("ann", "bob")}
 BOT = 1
@@ -165,10 +196,11 @@ def careful_buyer_and_seller_of_the_tutorial():
 
     def check(peers):
         assert peers[BOT].position("TEA-EUR").quantity == 5
-        assert peers[2].exposure("TEA-EUR")["sell"] == 45
+        assert [order.remaining for order in peers[2].orders("TEA-EUR")] == [45]
 
     options = {"others": {2: page.seller}, "invariant": page.never_overbuys, "check": check}
-    return network(page.TEA, orders=False), player(page.TEA, page.careful_buyer, **options)
+    schedules = network(page.TEA, witnesses=0, orders=False)
+    return schedules, player(page.TEA, page.careful_buyer, **options)
 
 
 @case
@@ -178,8 +210,15 @@ def buyer_of_the_testing_guide():
 
 
 @case
+def seller_with_funds_of_the_testing_guide():
+    page = printed("docs/guides/testing.md", "def buyer", "def seller", "FUNDED =")
+    play = player(page.FUNDED, page.seller, invariant=page.sold_at_most_five)
+    return network(page.FUNDED, witnesses=0), play
+
+
+@case
 def bot_of_the_testing_guide_beside_three_readers():
-    page = printed("docs/guides/testing.md", "def bot", "def ledger_within_limit")
+    page = printed(FINALITY_GUIDE, "def bot", "def ledger_within_limit")
     lines, bids, asks = [], {}, {}
     keeper = printed("examples/position_keeper.py", print=lines.append)
     ladder, treasurer = printed("examples/live_ladder.py"), printed("examples/settlement.py")
@@ -384,7 +423,13 @@ def maker_of_the_signal_trader():
 
 @case
 def trade_of_the_experiments_guide():
-    page = printed("docs/guides/experiments.md", "def trade")
+    bot = partial(printed("docs/guides/experiments.md", "def trade").trade, side="buy")
+    return network(TEA, peers=2, witnesses=0), player(TEA, bot, check=have_one_root, grace=2)
+
+
+@case
+def trade_that_waits_for_finality():
+    page = printed(FINALITY_GUIDE, "def trade", gb=gb, trio=trio)
     bot = partial(page.trade, side="buy")
     distant = partial(replace, link=gb.Link(latency=(0.05, 0.15)))  # only latency limits this bot
     return network(TEA, peers=2).map(distant), player(TEA, bot, check=have_one_root, grace=0.2)

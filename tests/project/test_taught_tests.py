@@ -45,7 +45,6 @@ STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
 
 CONVERGE = "test_peers_converge()"
 REAL_PEERS = "run_examples(test_real_peers_converge)"
-REPAIR = "test_corrupt_book_is_repaired()"
 PARTITION = "run(test_nothing_is_final_in_a_partition, None)"
 EARLIER_OFFER = "test_earlier_offer_wins_at_every_peer()"
 BUDGET = "test_bot_keeps_its_budget()"
@@ -59,9 +58,19 @@ CASES = {
         Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
         Case("peers[0].depth(", REAL_PEERS, CONVERGENCE_BUGS["undo_forgets_volume"]),
         Case("== len(orders)", REAL_PEERS, {"restart(crashed)": "restart(crashed, store='lost')"}),
-        Case("!= book", REPAIR, stub(gb.sim.Cluster, "corrupt")),
-        Case("== book", REPAIR, CONVERGENCE_BUGS["roots_never_differ"]),
         Case("quantity <= 3", "test_buyer_never_overbuys()", {"client_id=step, ": ""}),
+        Case(
+            "quantity >= -5",
+            "test_funds_keep_the_sellers_limit()",
+            {"gb.Funds(quantity=5)": "AMPLE"},
+        ),
+        Case(
+            "quantity == 3",
+            "test_buyer_finishes_after_a_crash_in_a_partition()",
+            {"client_id=step": "client_id=1"},
+        ),
+    ],
+    "docs/guides/testing_finality.md": [
         Case("quantity <= 2", "test_bot_stays_within_its_limit()", OVERBUYS),
         Case(
             "held <= 2",
@@ -73,6 +82,8 @@ CASES = {
         ),
         Case("quantity == 0", PARTITION, IGNORES_FINAL),
         Case("== 2, cluster.timeline", PARTITION, STOPS_EARLY),
+    ],
+    "docs/reference/testing.md": [
         Case("quantity == 30", "test_month()", MISSES_A_TRADE),
     ],
     "docs/guides/asyncio.md": [
@@ -110,8 +121,9 @@ each_case = pytest.mark.parametrize(
 
 def test_every_taught_assertion_has_a_planted_bug():
     files = [
-        ROOT / "docs/tutorial.md",
+        *ROOT.glob("docs/*.md"),
         *ROOT.glob("docs/guides/*.md"),
+        ROOT / "docs/reference/testing.md",
         *ROOT.glob("examples/**/*.py"),
     ]
     for path in (file.relative_to(ROOT).as_posix() for file in files):
