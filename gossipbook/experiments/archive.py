@@ -2,6 +2,21 @@
 
 Each run works in a copy of its archive. So the code can be edited during a sweep, another commit's
 package can run under today's harnesses, and the archive's hash shows whether a stored row is valid.
+
+What is copied depends on where a user's function is:
+
+- In a module: that file.
+- In a package directly in the scenario's folder, or in one that contains that folder or the
+  results: its Python files.
+- In any other package, such as an installed one: all its files, or none if it has compiled code,
+  which makes it a library.
+- In a script or notebook: the function or class and what it refers to, as they are when the study
+  starts. Its rows are never reused.
+
+Libraries are imported where they are, and changing one does not invalidate rows. They are the files
+in any site-packages, and those that an installer has recorded in another folder on the import path.
+The system's files do not invalidate rows either, such as time zones and certificates, also in a
+conda environment. A run that reads any other file is never reused.
 """
 
 from __future__ import annotations

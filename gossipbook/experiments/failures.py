@@ -1,4 +1,9 @@
-"""The failures of runs: why a result cannot be stored, and whether every run would fail too."""
+"""The failures of runs: why a result cannot be stored, and whether every run would fail too.
+
+A study ends at its first result if that shows that no run can succeed. That is so if every run has
+an invalid setting, or a function that cannot be imported or does not take its arguments. It is also
+so if a measure's name or type is invalid, and all runs have the same ``play`` and ``measures``.
+"""
 
 from __future__ import annotations
 

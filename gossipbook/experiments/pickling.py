@@ -3,6 +3,10 @@
 They must share their variables in a run as they do here. All go into one pickle, which keeps their
 globals and objects shared. `_Pickler` adds the variables of enclosing functions, and
 `_module_variables` those that a script has imported from the user's modules.
+
+So if a script's function refers to an object that it has imported from a user's module, the module
+gets the same copy in that run. A lambda or closure that a module has made is sent like a script's
+function. It shares the module's objects, but not what a global statement assigns there.
 """
 
 from __future__ import annotations

@@ -2,6 +2,15 @@
 
 A series is split into one row for each run and x value, which is then summarized like any row. So
 runs are matched by their x values, never by positions in their lists.
+
+- A run that repeats an x value has one median, mean or share of its samples there.
+- An x value with only one run, or with a mean of equal runs, has no interval, so the band has a
+  gap.
+- A sample that is NaN or None is left out. If no sample remains, the line has a gap.
+- An infinite sample is censored, and the band has an arrow to the upper edge.
+- If all samples of the study are between 0 and 1, the band ends at 0 and at 1.
+- Lists of different lengths, or an x value that is NaN or infinite, raise UsageError, which names
+  the run's seed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Messages that come straight from one cluster lead to its ``History``, and so to a ``RecordedRun``.
 Of any others, such as unpickled ones, a ``Run`` knows only what they say themselves.
+
+Messages that were unpickled or constructed have no record of their run. Their diagram has no
+faults, and takes each scheduled arrival for a delivery. A message that is sent over TCP during an
+outage then ends in a cross, although it arrives if the outage is short.
 """
 
 from __future__ import annotations

@@ -4,6 +4,15 @@
 
 An event is a fault or the change of a log. Messages are decoded lazily, so that too many are
 refused as soon as the limit is passed.
+
+If over 20 messages follow the last event, only those of the next 1.5 s are shown. If there are
+still too many, the messages that a gossiper repeats unchanged are omitted.
+
+The upkeep is Ping, Pong, Compare and Peers, and the handshakes YourHead, GetIds and Ids. Beside a
+gossiper, every built-in message is upkeep unless it carries or fetches entries. With a followed
+entry, the upkeep is that entry's announcements, and the first four kinds while the entry's messages
+travel. The announcement of a later entry of the log counts while its receiver lacks the followed
+one.
 """
 
 from __future__ import annotations

@@ -12,6 +12,19 @@ as many at the end, so it closes as soon as it has the deliveries that its own o
 Maintenance grows with time and not with orders, so only that of ``load.seconds`` counts. Copies
 after the last delivery, and a gossiper's messages after the last copy, count if they cease. They
 are otherwise taken as periodic.
+
+Without a lead, periodic messages count until the last copy, also while a partition delays that
+copy, and votes and seals after the last copy do not count. With one, a count that has more
+deliveries than it needs by the end of the load includes those in ``messages`` and ``order_bytes``.
+
+Messages may still travel when the books are equal, so the count continues for up to 10 s, of which
+late copies must cease within the first 5 s. If that outlasts the user's ``measures``, the cluster
+runs on without the user's hooks. If ``measures`` submits an order or starts a fault, the count ends
+there. It is incomplete in three cases:
+
+- Orders are still being delivered in the second half of those 10 s.
+- The user's gossiper or event raises an exception while the cluster runs on after ``measures``.
+- ``measures`` ends the count before the last delivery.
 """
 
 from __future__ import annotations

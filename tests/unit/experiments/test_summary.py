@@ -98,7 +98,7 @@ def test_interval_covers_every_true_share_at_least_as_often_as_it_states(seeds):
     ],
     ids=["normal", "exponential", "lognormal", "rare outlier"],
 )
-def test_interval_covers_the_true_mean_as_often_as_the_reference_says(draw, true_mean, percents):
+def test_interval_covers_the_true_mean_as_often_as_documented(draw, true_mean, percents):
     random, trials = Random(1), 1_000
     for seeds, percent in zip((3, 6, 20), percents, strict=True):
         studies = ([draw(random) for _ in range(seeds)] for _ in range(trials))
@@ -133,7 +133,7 @@ def failing(random, chance):
     ),
     ids=["even", "rare", "some runs fail", "half of the runs fail"],
 )
-def test_interval_covers_the_true_share_as_often_as_the_reference_says(draw, true_share, percents):
+def test_interval_covers_the_true_share_as_often_as_documented(draw, true_share, percents):
     random, trials = Random(1), 500
     covered = []
     for seeds in (3, 6, 20):
