@@ -10,6 +10,8 @@ import gossipbook as gb
 
 pytestmark = pytest.mark.long
 
+PATIENT = gb.GossipConfig(rejoin_times_out=False)
+
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @virtual_time
@@ -42,6 +44,47 @@ async def test_wait_ends_although_the_only_visitor_has_left():
         async with shop.open(VISITOR, ANN):
             await trio.sleep(1)
         assert 42 < await seconds_to_submit(ann) < 44
+
+
+@pytest.mark.parametrize("has_waited_before", [False, True])
+@virtual_time
+async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_before, caplog):
+    shop, store = Shop(), gb.MemoryStore()
+    lost = {"rejoin": True, "store": store}
+    async with shop.open(BOB, ANN) as bob:
+        await shop.trade_and_leave(bob)
+        shop.network.partition([f"at-{ANN}", f"at-{VISITOR}"])
+        if has_waited_before:
+            async with shop.open(ANN, **lost), shop.open(VISITOR, ANN):
+                await trio.sleep(43)
+        async with (
+            shop.open(ANN, config=PATIENT, **lost) as ann,
+            shop.open(VISITOR, ANN),
+            trio.open_nursery() as nursery,
+        ):
+            nursery.start_soon(ann.submit, ORDER)
+            await trio.sleep(600)
+            assert not ann.entry_count and "take a new name" in ann.submit_obstacle
+            shop.network.heal()
+            await trio.sleep(60)
+            assert bob.depth("TEA")[0][0].quantity == 2 and not bob.proofs()
+    assert caplog.text.count("signs nothing until a peer returns its log") == 1
+
+
+@virtual_time
+async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
+    shop = Shop()
+    files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
+    gb.Keypair.generate().save(files["key_path"])
+    async with shop.open(VISITOR, ANN):
+        async with shop.open(ANN, VISITOR, **files) as ann:
+            await trio.sleep(100)
+            assert "--alone" in ann.submit_obstacle
+        async with shop.open(ANN, VISITOR, alone=True, **files) as ann:
+            assert await seconds_to_submit(ann) < 1
+            await trio.sleep(1)
+        async with shop.open(ANN, VISITOR, **files) as ann:
+            assert await seconds_to_submit(ann) < 5
 
 
 @virtual_time

@@ -30,9 +30,18 @@ def load(cls, state):
 @pytest.mark.parametrize(("base", "name", "default"), GROWN)
 def test_state_of_0_8_gets_the_default_before_the_own_fields(base, name, default, slots):
     cls = subclass_of(subclass_of(base, "label", slots=slots), "owner", slots=slots)
-    state = [field.name for field in fields(cls) if field.name != name]
+    added = name, "rejoin_times_out"
+    state = [field.name for field in fields(cls) if field.name not in added]
     loaded = load(cls, state)
     assert getattr(loaded, name) == default
+    assert [getattr(loaded, field) for field in state] == state
+
+
+def test_config_of_0_14_keeps_its_timeout_and_its_own_fields():
+    cls = subclass_of(gb.GossipConfig, "label")
+    state = [field.name for field in fields(cls) if field.name != "rejoin_times_out"]
+    loaded = load(cls, [*state, "gossipbook: state with fair_share_delay_us"])
+    assert loaded.rejoin_times_out is True
     assert [getattr(loaded, field) for field in state] == state
 
 
