@@ -15,7 +15,7 @@ from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.common.bot import trade_randomly
+from gossipbook.cli.common.bot import going_price_ticks, trade_randomly
 
 pytestmark = virtual_time
 
@@ -131,3 +131,30 @@ async def test_bot_stops_when_key_is_forked_or_peer_is_closed(
     assert not await trade_for(60, peer, rate_per_s=5, seed=1)
     ends = [record.getMessage() for record in bot_log.records if record.levelname == "WARNING"]
     assert ["two histories" in ends[0], "closed" in ends[1]] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("orders", "ticks"),
+    [
+        ([], None),
+        ([("buy", 50)], 50),
+        ([("buy", 50), ("sell", 60)], 55),
+        ([("buy", 50), ("sell", 50), ("sell", 10**9)], 50),
+        ([("buy", 50), ("sell", 50), ("buy", 70), ("sell", 80)], 70),
+    ],
+)
+async def test_going_price_is_the_last_trade_within_the_spread(orders, ticks) -> None:
+    tea = gb.Market("TEA")
+    async with open_alone(gb.Genesis("shop", [tea])) as peer:
+        for side, price in orders:
+            await peer.submit(gb.LimitOrder("TEA", side, price=price, quantity=1))
+        assert going_price_ticks(peer, tea) == ticks
+
+
+@pytest.mark.parametrize("price", [1, 50, 10**6, 2**63 - 1])
+async def test_bot_quotes_where_the_book_is(price: int) -> None:
+    async with open_alone(gb.Genesis("shop", [gb.Market("TEA")])) as peer:
+        await peer.submit(gb.LimitOrder("TEA", "buy", price=price, quantity=1))
+        assert await trade_for(10, peer, rate_per_s=5, seed=1)
+        prices = [trade.price for trade in peer.trades("TEA")]
+        assert len(prices) > 3 and all(abs(each - price) < 20 for each in prices)
