@@ -21,6 +21,7 @@ from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
 from gossipbook.framework.events import ClockSkew
 from gossipbook.framework.interface import shown
+from gossipbook.genesis.differences import spelling
 from gossipbook.identity import PeerId, short
 from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
@@ -145,9 +146,15 @@ class WaitCauses:
 
     def _lack_of_addresses(self) -> str:
         address = self._protocol.address_book.own_bootstrap
-        if address is None:
-            return "no address of another peer is known"
-        return f"{shown(address)} is this peer itself, or another process with a copy of its key"
+        if address is not None:
+            where = shown(address)
+            return f"{where} is this peer itself, or another process with a copy of its key"
+        if self._driver.discovery_count:
+            return (
+                "no address of another peer is known, and discovery ignores any whose genesis is "
+                f"not exactly {spelling(self._peer.genesis)}"
+            )
+        return "no address of another peer is known"
 
     def _absent_witnesses(self) -> list[str]:
         if not self._protocol.replica.has_witnesses:

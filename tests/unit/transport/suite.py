@@ -365,7 +365,7 @@ class TransportSuite:
             near = await pair.dialler.dial(address_of(pair.listener), expected)
         assert near.peer_id == keypair(2).peer_id
 
-    async def test_wrong_network_error_names_both_networks(
+    async def test_wrong_network_error_spells_the_own_network(
         self, make_transport: MakeTransport
     ) -> None:
         async with (
@@ -374,8 +374,7 @@ class TransportSuite:
         ):
             with trio.fail_after(TIMEOUT_S), pytest.raises(gb.WrongNetwork) as refusal:
                 await dialler.dial(address_of(listener), None)
-            for genesis in (GENESIS, ELSEWHERE):
-                assert genesis.network_id.hex()[:16] in str(refusal.value)
+            assert f"{GENESIS.name!r} of ONE (tick 1, lot 1)" in str(refusal.value)
             await expect_no_connection(listener)
 
     async def test_closed_network_connects_only_members(

@@ -1,0 +1,64 @@
+"""Two geneses with different ids are explained by what differs."""
+
+from dataclasses import fields
+from datetime import UTC, datetime
+
+import pytest
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.genesis.differences import differences, spelling
+
+ANN, BOB = (keypair(number).peer_id for number in (1, 2))
+NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
+
+
+def network(*markets, name="exchange", **terms):
+    listed = [gb.Market(each) if isinstance(each, str) else each for each in markets or ["TEA"]]
+    return gb.Genesis(name, listed, **terms)
+
+
+def tea(**terms):
+    return network(gb.Market("TEA", **terms))
+
+
+@pytest.mark.parametrize(
+    ("held", "given", "text"),
+    [
+        (network(), network(name="Exchange"), "its name is 'exchange', not 'Exchange'"),
+        (network("TAE"), network(), "it lists TAE, not TEA"),
+        (network("TEA", "JAM"), network(), "it also lists JAM"),
+        (network(), network("TEA", "JAM"), "it does not list JAM"),
+        (network("TEA", "JAM"), network("JAM", "TEA"), "its markets are in another order"),
+        (
+            network(),
+            tea(tick_size="0.00000001", lot_size="0.1"),
+            "TEA has tick_size 1, not 0.00000001; TEA has lot_size 1, not 0.1",
+        ),
+        (network(), tea(self_trade="cancel-both"), "TEA has self_trade allow, not cancel-both"),
+        (network(), tea(funds={ANN: gb.Funds(cash=1)}), "TEA has other funds"),
+        (network(), tea(closes=NOON), "TEA has closes None, not 2030-01-01 12:00:00+00:00"),
+        (network(), network(members=[ANN], witnesses=[]), "it is open to any key"),
+        (network(members=[ANN], witnesses=[]), network(), "it admits only its 1 member"),
+        (network(witnesses=[ANN]), network(witnesses=[BOB]), "its witnesses have other keys"),
+        (network(), network(witnesses=[ANN]), "it has 0 witnesses, not 1"),
+        (network(), network(start=NOON), "its start is unset, not 2030-01-01T12:00:00+00:00"),
+        (network(), network(quorum="majority"), "its quorum is two-thirds, not majority"),
+        (network(), network(checkpoint_every=5), "its checkpoint_every is 16384, not 5"),
+    ],
+)
+def test_difference_is_named(held, given, text):
+    assert held.network_id != given.network_id
+    assert differences(held, given) == text
+
+
+def test_no_field_of_the_network_id_is_forgotten():
+    compared = {field.name for field in fields(gb.Genesis) if field.compare}
+    terms = {"start", "rules", "quorum", "checkpoint_every", "continues"}
+    assert compared == {"name", "markets", "members", "witnesses", *terms}
+
+
+def test_many_markets_give_a_short_text():
+    held, given = (network(*(gb.Market(f"M{n}", tick) for n in range(1_000))) for tick in (1, 2))
+    assert differences(held, given).endswith("M3 has tick_size 1, not 2; and 996 more")
+    assert "M3 (tick 1, lot 1), and 996 more, open to any key" in spelling(held)
