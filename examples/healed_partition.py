@@ -3,9 +3,9 @@
     python examples/healed_partition.py
 
 Alice bids for five. Then Bob is partitioned from the others, and he and Carol both sell to that
-bid. Each side sees only its own trade. Bob is the sole witness (validator), so his trade is final
-at once. Carol's is tentative, and is busted when the partition heals. Her subscription reports
-this, and her order rests in the book instead.
+bid. Each side sees only its own trade. Bob's order is the earlier one, so Carol's trade is
+busted when the partition heals. Her subscription reports this, and her order rests in the book
+instead.
 """
 
 import trio
@@ -18,7 +18,7 @@ NAMES = {ALICE.peer_id: "alice", BOB.peer_id: "bob", CAROL.peer_id: "carol"}
 
 async def main() -> None:
     market = gb.Market("TEA", tick_size="0.05")
-    genesis = gb.Genesis("healed partition", [market], witnesses=[BOB.peer_id])
+    genesis = gb.Genesis("healed partition", [market])
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.005, 0.05)))
     at_alice, at_bob, at_carol = (network.transport(name) for name in NAMES.values())
     async with (
@@ -33,7 +33,7 @@ async def main() -> None:
 async def trade_through_a_partition(
     network: gb.MemoryNetwork, alice: gb.Peer, bob: gb.Peer, carol: gb.Peer
 ) -> None:
-    await alice.place(gb.LimitOrder("TEA", "buy", price="9.50", quantity=5))
+    await alice.submit(gb.LimitOrder("TEA", "buy", price="9.50", quantity=5))
     await gb.wait_until_equal([alice, bob, carol])
     print("alice bids for 5 TEA at 9.50, and all peers have the order")
 
@@ -41,8 +41,9 @@ async def trade_through_a_partition(
         network.partition(["bob"])
         print("\npartition: bob is cut off from alice and carol")
         offer = gb.LimitOrder("TEA", "sell", price="9.50", quantity=5)
-        await bob.place(offer)  # returns when the result is final
-        await carol.submit(offer)  # returns at once: her side has no witness
+        await bob.submit(offer)
+        await trio.sleep(0.1)
+        await carol.submit(offer)
         for seller in (bob, carol):
             (trade,) = seller.trades("TEA")
             print(f"  {NAMES[seller.peer_id]} sells, and sees: {describe(trade)}")
@@ -74,9 +75,7 @@ async def print_until_busted(peer: gb.Peer) -> None:
 
 
 def describe(trade: gb.Trade) -> str:
-    name = {fill.side: NAMES[fill.order_id.author] for fill in trade.fills}
-    final = ", final" if trade.final else ""
-    return f"{name['sell']} to {name['buy']}, {trade.quantity} at {trade.price}{final}"
+    return f"{NAMES[trade.seller]} to {NAMES[trade.buyer]}, {trade.quantity} at {trade.price}"
 
 
 if __name__ == "__main__":

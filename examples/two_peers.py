@@ -3,8 +3,7 @@
     python examples/two_peers.py
 
 Alice offers tea and Bob buys some. There is no central exchange: each peer matches the two orders
-itself. Both are witnesses (validators), so once they agree, the trade is final and can never be
-rolled back.
+itself, and their equal Merkle roots show that they hold the same book.
 """
 
 import trio
@@ -12,11 +11,7 @@ import trio
 import gossipbook as gb
 
 ALICE, BOB = gb.Keypair.generate(), gb.Keypair.generate()
-GENESIS = gb.Genesis(
-    "two peers",
-    [gb.Market("TEA", tick_size="0.05")],
-    members={"alice": ALICE.peer_id, "bob": BOB.peer_id},
-)
+GENESIS = gb.Genesis("two peers", [gb.Market("TEA", tick_size="0.05")])
 
 
 async def main() -> None:
@@ -27,14 +22,15 @@ async def main() -> None:
         gb.open_peer(GENESIS, BOB, transport=at_bob, bootstrap=["alice"]) as bob,
     ):
         with trio.fail_after(10):
-            offer = await alice.place(gb.LimitOrder("TEA", "sell", price="9.50", quantity=10))
-            print(f"alice: {offer}")
-            bought = await bob.place(gb.LimitOrder("TEA", "buy", price="9.60", quantity=4))
-            print(f"bob:   {bought}")
+            offer = await alice.submit(gb.LimitOrder("TEA", "sell", price="9.50", quantity=10))
             await gb.wait_until_equal([alice, bob])
+            print(f"alice: {alice.order(offer.order_id)}")
+            bid = await bob.submit(gb.LimitOrder("TEA", "buy", price="9.60", quantity=4))
+            await gb.wait_until_equal([alice, bob])
+            print(f"bob:   {bob.order(bid.order_id)}")
 
         for name, peer in (("alice", alice), ("bob", bob)):
-            (trade,), (left,) = peer.trades("TEA", final=True), peer.book("TEA").asks
+            (trade,), (left,) = peer.trades("TEA"), peer.book("TEA").asks
             print(
                 f"{name:<5} sees {trade.quantity} traded at {trade.price}, "
                 f"{left.quantity} still offered, root {peer.root.hex()[:16]}"

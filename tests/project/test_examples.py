@@ -34,7 +34,7 @@ ROOT = Path(__file__).parents[2]
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
 APP = "fastapi_app.py"
 """The only example that runs under a web server instead of as a script. It prints nothing."""
-EQUAL_PEERS = "equal_peers.py", "plain_market.py", "typed_market.py"
+IN_TERMINALS = "four_witnesses.py", "plain_market.py", "typed_market.py"
 """They need several commands, which the test files of their names run."""
 NOTEBOOK = ROOT / "examples/notebook.ipynb"
 
@@ -55,7 +55,7 @@ own_invariant, signal_trader = load("own_invariant"), load("signal_trader")
 OUTPUTS = {
     "two_peers.py": r"""
 alice: sell 10 at 9\.50 in TEA: resting
-bob:   buy 4 at 9\.60 in TEA: filled; 9\.50 on average
+bob:   buy 4 at 9\.60 in TEA: filled
 alice sees 4 traded at 9\.50, 6 still offered, root ([0-9a-f]{16})
 bob   sees 4 traded at 9\.50, 6 still offered, root \1
 """,
@@ -63,7 +63,7 @@ bob   sees 4 traded at 9\.50, 6 still offered, root \1
 alice bids for 5 TEA at 9\.50, and all peers have the order
 
 partition: bob is cut off from alice and carol
-  bob sells, and sees: bob to alice, 5 at 9\.50, final
+  bob sells, and sees: bob to alice, 5 at 9\.50
   carol sells, and sees: carol to alice, 5 at 9\.50
   carol receives: traded, carol to alice, 5 at 9\.50
 
@@ -71,7 +71,7 @@ the partition heals
   carol receives: busted, carol to alice, 5 at 9\.50
   carol receives: traded, bob to alice, 5 at 9\.50
 
-all three agree: bob to alice, 5 at 9\.50, final
+all three agree: bob to alice, 5 at 9\.50
 carol still offers 5 at 9\.50
 """,
     "live_ladder.py": r"""
@@ -162,7 +162,7 @@ def check_output(name: str, printed: str) -> None:
 
 
 def test_every_example_is_tested_and_listed_in_the_readme() -> None:
-    assert sorted([*OUTPUTS, APP, *EQUAL_PEERS]) == EXAMPLES
+    assert sorted([*OUTPUTS, APP, *IN_TERMINALS]) == EXAMPLES
     listed = re.findall(r"\(([a-z_]+\.(?:py|ipynb))\)", (ROOT / "examples/README.md").read_text())
     assert sorted(listed) == sorted([*EXAMPLES, NOTEBOOK.name])
 

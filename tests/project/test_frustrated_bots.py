@@ -69,7 +69,7 @@ BOTS = {
     "rounds": Bot(taught("buy", "docs/guides/markets.md", "def two_rounds", mug="MUG"), "MUG", 1),
     "shop": Bot(taught("trade", FINALITY_GUIDE, "def trade", side="buy"), "TEA", 3),
     "plain market": Bot(example("main", "plain_market"), "TEA", 10),
-    "equal peers": Bot(example("trade", "equal_peers"), "TEA", 7),
+    "four witnesses": Bot(example("trade", "four_witnesses"), "TEA", 7),
     "own invariant": Bot(example("bot", "own_invariant"), "TEA", 3),
     "contest": Bot(example("main", "contest/bot"), "KWH", 14),
     "zero intelligence": Bot(example("trader", "zero_intelligence/traders", index=0), "UNIT", 20),

@@ -326,8 +326,8 @@ def plain_equal_peer():
 
 
 @case
-def equal_peer_with_witnesses():
-    example = printed("examples/equal_peers.py")
+def trader_among_four_witnesses():
+    example = printed("examples/four_witnesses.py")
     genesis = gb.Genesis("equals", [gb.Market(symbol) for symbol in example.SYMBOLS])
     schedules = network(genesis, peers=2, ticks=(45, 55))
     return schedules, player(genesis, example.trade, check=have_one_root, grace=1)

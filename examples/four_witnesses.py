@@ -1,7 +1,7 @@
-"""A market without a host: four equal witnesses and any newcomers, each in its own process.
+"""Final trades without a host: four witnesses and any newcomers, each in its own process.
 
-    python examples/equal_peers.py setup
-    python examples/equal_peers.py ann    # likewise bob, cat and dan, and later eve
+    python examples/four_witnesses.py setup
+    python examples/four_witnesses.py ann    # likewise bob, cat and dan, and later eve
 
 Each places random orders until the file market/pause exists. Kill any of them, and repeat its
 command. See "Four witnesses" in docs/guides/adding_witnesses.md.

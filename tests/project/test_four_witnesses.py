@@ -65,5 +65,5 @@ def test_five_peers_end_with_one_root_after_the_first_was_killed(tmp_path):
 
 
 def test_guide_prints_the_example():
-    code = (ROOT / "examples/equal_peers.py").read_text().rpartition('"""\n\n')[2]
+    code = (ROOT / "examples/four_witnesses.py").read_text().rpartition('"""\n\n')[2]
     assert f"```py\n{code}```" in GUIDE
