@@ -14,11 +14,11 @@ from types import ModuleType
 from campaigns.differential.corrections import CORRECTIONS, Difference
 from campaigns.differential.player import Results, play
 from campaigns.differential.programs import Program, draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_12, RELEASE_0_13, import_release
+from compatibility.upgrade.mixed_network import RELEASE_0_13, RELEASE_0_14, import_release
 
 import gossipbook
 
-RELEASES = {"0.12": RELEASE_0_12, "0.13": RELEASE_0_13}
+RELEASES = {"0.13": RELEASE_0_13, "0.14": RELEASE_0_14}
 ABSENT = "no such result"
 
 

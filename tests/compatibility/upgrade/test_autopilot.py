@@ -1,4 +1,4 @@
-"""Volunteers of 0.13 and of this version share the seats, and hand over to each other."""
+"""Volunteers of 0.14 and of this version share the seats, and hand over to each other."""
 
 import pytest
 import trio
@@ -6,7 +6,7 @@ from compatibility.upgrade.mixed_network import (
     KEYS,
     NAMES,
     RELEASE_0_11,
-    RELEASE_0_13,
+    RELEASE_0_14,
     mixed_network,
 )
 from support.guests import final_reply, invite
@@ -17,7 +17,7 @@ from gossipbook.transport.join_frames import Refusal, Welcome
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_13
+RELEASE = RELEASE_0_14
 
 
 def autopilot_market(old, folder, members):

@@ -6,7 +6,7 @@ from campaigns.differential.campaign import ChangedResult, check_program, compar
 from campaigns.differential.corrections import Correction
 from campaigns.differential.player import play
 from campaigns.differential.programs import draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_13
+from compatibility.upgrade.mixed_network import RELEASE_0_8, RELEASE_0_14
 
 EXTENSION_SEED = 0
 """An order follows an extension of the hours."""
@@ -26,7 +26,7 @@ def test_program_has_the_results_of_both_releases(seed, package_of):
 @pytest.mark.long
 def test_shifted_bills_of_0_8_pass_only_as_an_announced_correction(package_of, monkeypatch):
     program = draw_program(BILLS_SEED)
-    correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_13, RELEASE_0_8))
+    correct, shifted = (play(program, package_of(commit)) for commit in (RELEASE_0_14, RELEASE_0_8))
 
     def is_bill(difference):
         return difference.place.name == "bill"

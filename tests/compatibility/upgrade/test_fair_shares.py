@@ -2,14 +2,14 @@
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import RELEASE_0_13, mixed_network
+from compatibility.upgrade.mixed_network import RELEASE_0_14, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_13
+RELEASE = RELEASE_0_14
 FLOOR, GUEST_BYTES_PER_S = 1_000, 4_000
 """The rule is scaled down, so that a flood takes few orders."""
 

@@ -5,7 +5,7 @@ from types import ModuleType
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import RELEASE_0_7, RELEASE_0_13, mixed_network
+from compatibility.upgrade.mixed_network import RELEASE_0_7, RELEASE_0_14, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -13,7 +13,7 @@ import gossipbook as gb
 pytestmark = [pytest.mark.long, virtual_time]
 
 
-@pytest.fixture(params=[RELEASE_0_7, RELEASE_0_13], ids=["0.7", "0.13"])
+@pytest.fixture(params=[RELEASE_0_7, RELEASE_0_14], ids=["0.7", "0.14"])
 def old(request: pytest.FixtureRequest, package_of) -> ModuleType:
     """Release 0.7 is the last in which only a ping proves that a link is alive."""
     return package_of(request.param)

@@ -1,8 +1,8 @@
-"""Witnesses of 0.13 and of this version raise a network's level together, and use its rules."""
+"""Witnesses of 0.14 and of this version raise a network's level together, and use its rules."""
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_13, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_14, mixed_network
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -10,7 +10,7 @@ from gossipbook.encoding import encode
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_13
+RELEASE = RELEASE_0_14
 WITNESSES, QUORUM = NAMES[:4], NAMES[:3]
 CAPPED = gb.Market("TEA", max_open_orders=1)
 
@@ -66,7 +66,7 @@ async def test_early_approvals_change_no_root_and_a_peer_can_return(old, tmp_pat
         await network.trade("carol", "erin")
         await network.check_settlement()
         assert network["carol"].damage == () and network["bob"].protocol_level == 1
-        assert network["bob"].upgrade.ready == (KEYS["carol"],), "0.13 reads the stored consent"
+        assert network["bob"].upgrade.ready == (KEYS["carol"],), "0.14 reads the stored consent"
         assert len({network[name].checkpoint for name in network.running}) == 1
 
 

@@ -9,7 +9,7 @@ from campaigns.e2e.club import LEDGER_PAGE, Club, open_club
 from campaigns.e2e.incidents import approve
 from campaigns.e2e.machines import TODAY, Machine, source_of
 from compatibility.released.members import Members
-from compatibility.upgrade.mixed_network import RELEASE_0_5, RELEASE_0_13
+from compatibility.upgrade.mixed_network import RELEASE_0_5, RELEASE_0_14
 from support.trio_peers import until
 from support.virtual_time import real_time
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The source folder of the previous release."""
-    return source_of(RELEASE_0_13, tmp_path_factory.mktemp("source") / RELEASE_0_13)
+    return source_of(RELEASE_0_14, tmp_path_factory.mktemp("source") / RELEASE_0_14)
 
 
 @pytest.fixture(scope="module")
@@ -33,15 +33,15 @@ def refused(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @real_time
-async def test_rolling_upgrade_from_0_13_keeps_trading_and_the_whole_ledger(
+async def test_rolling_upgrade_from_0_14_keeps_trading_and_the_whole_ledger(
     previous: Path, tmp_path: Path
 ) -> None:
     """Trades are final and pruned before, and each upgraded witness is needed for a quorum. The
-    first then returns to 0.13.
+    first then returns to 0.14.
     """
     async with open_club(tmp_path, previous, orders_per_s=4.0, checkpoint_every=32) as club:
         first = club.machines[0]
-        assert (await first.command("--version")).endswith(" 0.13.0")
+        assert (await first.command("--version")).endswith(" 0.14.0")
         await until_more_trades(club, first)
         await until(lambda: any(first.disk.glob("*.ledger")), "a checkpoint", within_s=60)
         await first.stop()
@@ -116,7 +116,7 @@ def test_guest_of_an_inviter_on_0_5_gets_the_remedy(refused: Path, tmp_path: Pat
 
 
 @real_time
-async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_13(
+async def test_network_of_0_5_refuses_its_last_old_peer_and_raises_the_level_with_0_14(
     previous: Path, refused: Path, tmp_path: Path
 ) -> None:
     """Four of the five witnesses are upgraded at once, two of them to each later release."""

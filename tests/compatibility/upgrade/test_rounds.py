@@ -1,4 +1,4 @@
-"""Rounds with fresh funds over TLS on loopback, with a witness and a guest in processes of 0.13."""
+"""Rounds with fresh funds over TLS on loopback, with a witness and a guest in processes of 0.14."""
 
 import csv
 import os
@@ -14,7 +14,7 @@ import pytest
 import trio
 from campaigns.e2e.machines import in_thread, source_of
 from compatibility.released.members import TIMEOUT_S, Members
-from compatibility.upgrade.mixed_network import RELEASE_0_13
+from compatibility.upgrade.mixed_network import RELEASE_0_14
 from support.trio_peers import until
 from support.virtual_time import real_time
 
@@ -29,7 +29,7 @@ NAMES = "ann", "bob", "cat", "dan"
 
 
 class Classroom:
-    """Ann is a witness and Dan a guest of this version. Bob and Cat have those roles on 0.13."""
+    """Ann is a witness and Dan a guest of this version. Bob and Cat have those roles on 0.14."""
 
     def __init__(self, members: Members, software: Path, ann: gb.Peer, dan: gb.Peer) -> None:
         self._members, self._software = members, software
@@ -81,7 +81,7 @@ class Classroom:
         await until(lambda: not self.ann.book("MUG", final=True).orders, "all orders have traded")
 
     async def net_at(self, name: str) -> dict[str, tuple[Decimal, Decimal]]:
-        """Return the net export of release 0.13."""
+        """Return the net export of release 0.14."""
         store = self._members.running[name].store
         export = await trio.run_process(
             [sys.executable, "-P", "-m", "gossipbook", "trades", store, "--net"],
@@ -100,7 +100,7 @@ def _funds_in(answer: dict) -> gb.Funds | None:
 
 @asynccontextmanager
 async def classroom(folder: Path) -> AsyncIterator[Classroom]:
-    software = source_of(RELEASE_0_13, folder / "source")
+    software = source_of(RELEASE_0_14, folder / "source")
     with Members(folder) as members, trio.fail_after(2 * TIMEOUT_S):
         async with gb.start_market(folder / "ann", gb.Market("MUG"), listen="127.0.0.1:0") as ann:
             invitation = ann.invite(uses=3)
@@ -118,7 +118,7 @@ async def classroom(folder: Path) -> AsyncIterator[Classroom]:
 
 
 @real_time
-async def test_rounds_with_0_13_have_fresh_funds_and_equal_ledgers_and_bills(
+async def test_rounds_with_0_14_have_fresh_funds_and_equal_ledgers_and_bills(
     tmp_path: Path,
 ) -> None:
     """The quorum needs both witnesses. Ann lists the first and last round, and Bob the second."""

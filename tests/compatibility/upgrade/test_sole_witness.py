@@ -1,10 +1,10 @@
-"""A sole witness of 0.13 with guests of this version, and the other way round."""
+"""A sole witness of 0.14 with guests of this version, and the other way round."""
 
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_13, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_14, mixed_network
 from support.trio_peers import until
 from support.virtual_time import real_time, virtual_time
 
@@ -13,14 +13,14 @@ from gossipbook.util.clocks import default_clock
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_13
+RELEASE = RELEASE_0_14
 GUESTS = NAMES[1:4]
 
 
-@pytest.fixture(params=["witness on 0.13", "guests on 0.13"])
+@pytest.fixture(params=["witness on 0.14", "guests on 0.14"])
 def versions(request, old):
     """The packages of the witness and of her guests."""
-    return (old, gb) if request.param == "witness on 0.13" else (gb, old)
+    return (old, gb) if request.param == "witness on 0.14" else (gb, old)
 
 
 @asynccontextmanager

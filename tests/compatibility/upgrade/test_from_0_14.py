@@ -1,4 +1,4 @@
-"""Peers of 0.13 and of this version trade, vote and synchronize in one network.
+"""Peers of 0.14 and of this version trade, vote and synchronize in one network.
 
 Where two of the four witnesses run each version, every quorum has both. ``mixed_network`` checks
 that no peer bans another. Networks are at level 2, unless a test takes the ``level``.
@@ -17,7 +17,7 @@ import trio
 from compatibility.upgrade.mixed_network import (
     KEYS,
     NAMES,
-    RELEASE_0_13,
+    RELEASE_0_14,
     MixedNetwork,
     mixed_network,
 )
@@ -28,21 +28,21 @@ import gossipbook as gb
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = RELEASE_0_13
+RELEASE = RELEASE_0_14
 WITNESSES = NAMES[:4]
 MIXED_QUORUMS = ("alice", "bob", "carol"), ("bob", "carol", "dave")
 BURST_ENTRIES = 1_100
 """More entries of one log than one seal covers."""
 
 
-@pytest.fixture(params=["0.13", "current"])
+@pytest.fixture(params=["0.14", "current"])
 def version(request: pytest.FixtureRequest, old: ModuleType) -> ModuleType:
     """The package that the peer under test runs."""
-    return old if request.param == "0.13" else gb
+    return old if request.param == "0.14" else gb
 
 
 async def begin_mixed(network: MixedNetwork) -> None:
-    """Start a new network in which Alice and Bob run 0.13, and Carol and Dave this version."""
+    """Start a new network in which Alice and Bob run 0.14, and Carol and Dave this version."""
     await network.start(network.old, "alice", "bob")
     await network.start(gb, "carol", "dave")
     await network.trade("alice", "carol")
