@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 from collections.abc import Iterator
 from contextlib import contextmanager
 from shutil import which
@@ -76,6 +77,14 @@ def place(page: Page, side: str, quantity: str, price: str) -> None:
     page.keyboard.press("ControlOrMeta+a")
     page.keyboard.type(price)
     page.keyboard.press("Enter")
+
+
+def download_fills(page: Page, delimiter: str = ",") -> tuple[str, list[dict[str, str]]]:
+    """Download the CSV file, and return its name and its rows."""
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download CSV").click()
+    with download.value.path().open(encoding="utf-8-sig", newline="") as file:
+        return download.value.suggested_filename, list(csv.DictReader(file, delimiter=delimiter))
 
 
 def serious_violations(page: Page) -> list[str]:

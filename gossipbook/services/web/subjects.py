@@ -10,7 +10,6 @@ from weakref import WeakKeyDictionary
 import trio
 
 from gossipbook.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
-from gossipbook.identity import PeerId, short
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion
@@ -118,7 +117,7 @@ class PeerSubject(Subject):
                         if isinstance(event, PeerUp) and event.peer_id in old_links:
                             old_links.remove(event.peer_id)  # the link predates this stream
                             continue
-                        kind, text = type(event).__name__, event.tell(self._name_of)
+                        kind, text = type(event).__name__, event.tell(self._peer.name_of)
                         self._publish({"type": "event", "event": kind, "text": text}, False)
                         if isinstance(event, NetworkContinued):
                             waiting.cancel()  # a market may have been halted
@@ -137,9 +136,6 @@ class PeerSubject(Subject):
         if summaries.next_change is None:
             return trio.current_time() + PEER_S
         return trio.current_time() + min(PEER_S, (summaries.next_change - now).total_seconds())
-
-    def _name_of(self, peer_id: PeerId) -> str:
-        return self._peer.all_names.get(peer_id, short(peer_id))
 
 
 def describe(peer: Peer) -> Fields:
@@ -163,6 +159,10 @@ def describe(peer: Peer) -> Fields:
         "links": [
             {name: exact(value) for name, value in link_fields(peer, link).items() if name in LINK}
             for link in peer.links()
+        ],
+        "unreachable": [
+            {"peer_id": key.hex(), "name": peer.all_names.get(key)}
+            for key in inspection.unreachable_peers(peer)
         ],
     }
 

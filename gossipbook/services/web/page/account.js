@@ -1,7 +1,8 @@
 // Account data that the stream does not carry, and that is fetched instead: the position and the
-// final fills in the chosen market, and the open orders of all markets.
+// older fills in the chosen market, and the open orders of all markets.
 
 import { get } from "./api.js";
+import { readTentative } from "./tentative_fills.js";
 
 const PAUSE_MS = 250; // between two requests, however busy the market is
 const RETRY_MS = 2000;
@@ -60,13 +61,22 @@ export class Account {
     const own = trades.filter((trade) => trade.own_side);
     const isSnapshot = type === "snapshot";
     if (isSnapshot || own.length || busted.length) this.position.refresh();
-    if (isSnapshot || own.some((trade) => trade.final) || final.some(isOwn)) this.fills.refresh();
+    const areFillsStale = this.#state.peer.finality
+      ? own.some((trade) => trade.final) || final.some(isOwn)
+      : own.length || busted.length;
+    if (isSnapshot || areFillsStale) this.fills.refresh();
   }
 
   async #loadFills() {
     const { peer, market } = this.#state;
-    if (!peer.finality) return null;
+    if (!peer.finality) return this.#loadTentative(market.market);
     const query = { market: market.market, member: peer.peer_id, last: SHOWN_FILLS };
     return { market: market.market, ...(await get("fills", query, LEDGER_TIMEOUT_MS)) };
+  }
+
+  async #loadTentative(market) {
+    const tentative = await readTentative(market, this.#state.peer, SHOWN_FILLS);
+    this.#state.rollbacks.watch(tentative.trades);
+    return { market, ...tentative };
   }
 }

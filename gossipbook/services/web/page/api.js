@@ -3,6 +3,7 @@
 import { recall, remember } from "./memory.js";
 
 const TIMEOUT_MS = 10_000;
+export const MAX_TRADES = 1000; // in one response
 
 // Return the stored token, which came from the link that the peer printed.
 export function token() {

@@ -1,34 +1,56 @@
-// Downloads the final fills of this peer's member in a market, as a CSV file.
+// Downloads own fills in a market as a CSV file: the final ones, or without witnesses the tentative.
 
 import { LEDGER_TIMEOUT_MS } from "./account.js";
-import { get } from "./api.js";
+import { get, MAX_TRADES } from "./api.js";
 import { csv } from "./csv.js";
 import { multiply } from "./decimals.js";
 import { make } from "./elements.js";
 import { usesDecimalComma } from "./number_fields.js";
+import { readTentative } from "./tentative_fills.js";
 
 const COLUMNS = [
   ...["time", "market", "side", "price", "quantity", "value", "role"],
-  ...["counterparty_name", "counterparty", "order_id", "trade_id", "number"],
+  ...["counterparty_name", "counterparty", "order_id", "trade_id"],
 ];
 const NUMERIC = ["price", "quantity", "value", "number"];
 const URL_LIFETIME_MS = 60_000;
 const UNRESOLVED = "A retired key has no known successor. If it was yours, its fills are missing.";
+const TOO_MANY =
+  "The file has only your newest 1,000 trades. `gossipbook trades STORE --tentative` exports all.";
+const NOT_LISTED = "The file lacks older fills, such as those from before the network's continuation.";
 
 // Return sentences about what the file lacks. Throws if a page cannot be read for any other reason
 // than that its trades are gone: a partial file could be mistaken for a complete one.
-export async function downloadFills(market, member) {
+export async function downloadFills(market, { peer_id: member }) {
   const warnings = await finalityWarnings(market);
   const { fills, since, unresolved } = await readFills(market, member);
-  const rows = fills.map((fill) => ({ ...fill, value: multiply(fill.price, fill.quantity) }));
-  const text = csv(rows, { columns: COLUMNS, numeric: NUMERIC, decimalComma: usesDecimalComma });
-  const href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
-  const name = `fills-${market.replace(/[^\p{L}\p{N}-]/gu, "_")}`;
-  make("a", { href, download: since ? `${name}-from-${since}.csv` : `${name}.csv` }).click();
-  setTimeout(() => URL.revokeObjectURL(href), URL_LIFETIME_MS);
+  save(since ? `fills-${market}-from-${since}` : `fills-${market}`, fills, "number");
   if (unresolved) warnings.push(UNRESOLVED);
   const gone = `The file begins at trade ${since}: older trades are gone, with any fills in them.`;
   return since ? [gone, ...warnings] : warnings;
+}
+
+// Return sentences about what the file lacks. Its name and every row say "tentative", and it has no
+// column `number`, so that nobody settles from it by mistake.
+export async function downloadTentative(market) {
+  const peer = await get("peer");
+  const { trades, fills, isComplete } = await readTentative(market, peer, MAX_TRADES);
+  const rows = fills.map((fill) => ({ ...fill, state: "tentative" }));
+  save(`tentative-fills-${market}${isComplete ? "" : "-newest"}`, rows, "state");
+  const isCurrent = peer.caught_up && !peer.unreachable.length;
+  return [
+    !isComplete && (trades.length === MAX_TRADES ? TOO_MANY : NOT_LISTED),
+    !isCurrent && "The peer is cut off or catching up, so other peers may have other fills.",
+  ].filter(Boolean);
+}
+
+function save(name, fills, lastColumn) {
+  const rows = fills.map((fill) => ({ ...fill, value: multiply(fill.price, fill.quantity) }));
+  const columns = [...COLUMNS, lastColumn];
+  const text = csv(rows, { columns, numeric: NUMERIC, decimalComma: usesDecimalComma });
+  const href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
+  make("a", { href, download: `${name.replace(/[^\p{L}\p{N}-]/gu, "_")}.csv` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), URL_LIFETIME_MS);
 }
 
 // Return the fills, the number of the trade from which they are complete, and any unresolved keys.

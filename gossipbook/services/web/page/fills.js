@@ -1,11 +1,13 @@
 // Own fills in the chosen market: the newest final ones from the ledger, which include those of the
-// member's earlier keys, and those from the stream.
+// member's earlier keys, and those from the stream. Without witnesses, the newest tentative ones
+// replace the ledger's.
 
 import { SHOWN_FILLS } from "./account.js";
-import { downloadFills } from "./download.js";
+import { downloadFills, downloadTentative } from "./download.js";
 import { grouped } from "./decimals.js";
 import { $, byTime, fill, make, moment, write } from "./elements.js";
 import { nameOf } from "./peers.js";
+import { fillsOf } from "./tentative_fills.js";
 
 let download = { isRunning: false, market: null, problem: "" };
 
@@ -16,7 +18,8 @@ export function setUpFills(state, redraw) {
     download = { isRunning: true, market, problem: "" };
     redraw();
     try {
-      download.problem = (await downloadFills(market, state.peer.peer_id)).join(" ");
+      const save = state.peer.finality ? downloadFills : downloadTentative;
+      download.problem = (await save(market, state.peer)).join(" ");
     } catch (error) {
       download.problem = `Nothing was downloaded: ${error.message}`;
     }
@@ -29,21 +32,31 @@ export function setUpFills(state, redraw) {
 export function ownFills({ peer, view, account }) {
   if (!view) return [];
   const streamed = [...view.ownTrades.values()].flatMap((trade) => fillsOf(trade, peer));
-  const final = (account.fills.value?.fills ?? [])
-    .filter(({ market }) => market === view.market)
-    .map((fill) => ({ ...fill, final: true }));
-  const unique = new Map([...streamed, ...final].map((fill) => [keyOf(fill), fill]));
+  const { value, error } = account.fills;
+  const fetched = (value?.fills ?? []).filter(({ market }) => market === view.market);
+  // Of two copies the later one wins. A tentative fill that was fetched may have changed since.
+  const all = peer.finality
+    ? [...streamed, ...fetched.map((fill) => ({ ...fill, final: true }))]
+    : [...(error ? [] : fetched), ...streamed];
+  const unique = new Map(all.map((fill) => [keyOf(fill), fill]));
   return [...unique.values()].reverse().sort(byTime);
 }
 
 export function drawFills({ peer, view, fills, account, mayTrade }) {
   const shown = fills.slice(0, SHOWN_FILLS);
   const missing = missingFills(account.fills, view);
-  fill($("#fills tbody"), shown, { key: keyOf, create: createRow, show: showRow });
+  const isTentative = !!peer && !peer.finality;
+  const { value } = account.fills;
+  const lacksOlder = value?.market === view?.market && value?.isComplete === false;
+  const show = (row, own) => showRow(row, own, isTentative ? "tentative" : "not final");
+  fill($("#fills tbody"), shown, { key: keyOf, create: createRow, show });
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
-  $("#fills .empty").hidden = !view || shown.length > 0 || !!missing;
-  $("#download").hidden = !peer?.finality; // without witnesses there is no ledger
+  $("#fills .empty").hidden = !view || shown.length > 0 || !!missing || lacksOlder;
+  $("#fills .legend").hidden = !isTentative;
+  $("#fills .hint").hidden = !(lacksOlder || (isTentative && fills.length > shown.length));
+  $("#download").hidden = !peer;
+  $("#download").title = `All ${isTentative ? "tentative" : "final"} fills in this market`;
   write($("#download"), download.isRunning ? "Downloading …" : "Download CSV");
   const problem = download.market === view?.market && download.problem;
   write($("#fills .error"), problem || missing);
@@ -56,26 +69,6 @@ function missingFills({ value, error }, view) {
   return `Older fills may be missing: trades before number ${value.missing_before} are gone.`;
 }
 
-function fillsOf({ id, taker, maker, taker_side, ...trade }, peer) {
-  const parts = [
-    [taker, maker, taker_side],
-    [maker, taker, taker_side === "buy" ? "sell" : "buy"],
-  ];
-  return parts
-    .filter(([own]) => authorOf(own) === peer.peer_id)
-    .map(([order_id, other, side]) => {
-      const counterparty = authorOf(other);
-      const linked = [peer, ...peer.links].find(({ peer_id }) => peer_id === counterparty);
-      const counterparty_name = trade.counterparty_name ?? linked?.name;
-      return { ...trade, trade_id: id, order_id, side, counterparty, counterparty_name };
-    });
-}
-
-// An order's id is market/author/seq/index, and a market's symbol may contain slashes.
-function authorOf(orderId) {
-  return orderId.split("/").at(-3);
-}
-
 function keyOf({ trade_id, side }) {
   return `${trade_id} ${side}`;
 }
@@ -85,7 +78,8 @@ function createRow() {
   return make("tr", {}, make("td"), make("td"), make("td"), make("td", {}, ...mark));
 }
 
-function showRow(row, { side, quantity, price, counterparty, counterparty_name, time, final }) {
+function showRow(row, own, wordForTentative) {
+  const { side, quantity, price, counterparty, counterparty_name, time, final } = own;
   const [what, who, when, state] = row.children;
   row.className = final ? "final" : "";
   what.className = side;
@@ -93,5 +87,5 @@ function showRow(row, { side, quantity, price, counterparty, counterparty_name, 
   write(who, nameOf({ name: counterparty_name, peer_id: counterparty }));
   who.title = `${who.textContent}\n${counterparty}`;
   write(when, moment(time));
-  write(state.lastChild, final ? "final" : "not final");
+  write(state.lastChild, final ? "final" : wordForTentative);
 }

@@ -1,4 +1,5 @@
 // The list of linked peers, whether their books equal ours, and the log of network events.
+// Without witnesses, nothing else reveals a partition, so the list also has the unreachable peers.
 
 import { $, clock, fill, make, write } from "./elements.js";
 
@@ -7,12 +8,14 @@ const NEWS = 20;
 export function drawPeers({ peer }) {
   const links = peer?.links ?? [];
   const own = { ...peer, isOwn: true };
-  fill($("#peers ul"), peer ? [own, ...links] : [], {
+  const lost = peer?.finality ? [] : (peer?.unreachable ?? []);
+  const others = [...links, ...lost.map((other) => ({ ...other, isUnreachable: true }))];
+  fill($("#peers ul"), peer ? [own, ...others] : [], {
     key: ({ peer_id }) => peer_id,
     create: () => make("li", {}, make("i"), make("span"), make("small")),
-    show: showPeer,
+    show: (item, other) => (other.isUnreachable ? showUnreachable : showPeer)(item, other),
   });
-  write($("#agreement"), peer ? agreement(links) : "");
+  write($("#agreement"), peer ? agreement(links, lost) : "");
 }
 
 export function addEvent(text) {
@@ -42,6 +45,14 @@ function showPeer(item, link) {
     : `${link.peer_id}\n${words}${delay(link)}`;
 }
 
+function showUnreachable(item, other) {
+  const [mark, name, detail] = item.children;
+  mark.className = "root unreachable";
+  write(name, nameOf(other));
+  write(detail, "cut off");
+  item.title = `${other.peer_id}\nhas crashed, or is beyond a partition with a book of its own`;
+}
+
 function delay({ round_trip_s: seconds }) {
   return seconds === null ? "" : `\nround trip ${Math.max(1, Math.round(seconds * 1000))} ms`;
 }
@@ -52,8 +63,9 @@ function hasEqualBook({ book_equal: isEqual, entries_ahead: ahead, entries_behin
   return isEqual ?? (ahead === 0 && behind === 0 ? true : null);
 }
 
-function agreement(links) {
+function agreement(links, lost) {
   if (!links.length) return "no linked peers";
+  if (lost.length) return `${links.length} linked, ${lost.length} cut off`;
   const others = links.filter((link) => hasEqualBook(link) === false).length;
   let books = links.every(hasEqualBook) ? "one book" : "comparing …";
   if (others) books = `${others} ${others === 1 ? "differs" : "differ"}`;

@@ -4,13 +4,12 @@
 // if it happened while the page was closed or disconnected.
 
 import { LEDGER_TIMEOUT_MS } from "./account.js";
-import { get } from "./api.js";
+import { get, MAX_TRADES } from "./api.js";
 import { compare, grouped } from "./decimals.js";
 import { $, fill, make, moment, write } from "./elements.js";
 import { recall, remember } from "./memory.js";
 
 const MAX_STORED = 500;
-const MAX_TRADES = 1000; // the API's limit
 
 export class Rollbacks {
   #state;
@@ -60,6 +59,14 @@ export class Rollbacks {
       );
   }
 
+  // Watch own trades that were fetched, since they may be older than all that the stream has sent.
+  watch(trades) {
+    const watched = this.#load("tentative");
+    const ids = new Set(watched.map(({ id }) => id));
+    const added = trades.filter((trade) => !ids.has(trade.id) && !includes(this.trades, trade));
+    if (added.length) this.#save("tentative", [...added, ...watched]);
+  }
+
   // Check whether the trades missing from a snapshot were rolled back, or are only too old for it.
   async checkMissing() {
     if (this.#isChecking || !this.#state.peer.caught_up) return;
@@ -91,7 +98,7 @@ export class Rollbacks {
 
   // The newest trades are read before the ledger, so that none moves between the two unseen.
   async #check(market, missing) {
-    const newest = await get("trades", { market, last: MAX_TRADES });
+    const newest = await get("trades", { market, own: true, last: MAX_TRADES });
     const hasAllTentative = newest.length < MAX_TRADES || newest[0].final;
     for (const trade of missing) {
       const found = newest.find((other) => isSame(other, trade));

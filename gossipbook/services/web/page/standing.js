@@ -1,5 +1,8 @@
 // The status line of a peer that responds: whether its prices are current, and become final.
 
+import { nameOf } from "./peers.js";
+
+const MAX_NAMED = 3;
 const TENTATIVE = "New trades may be rolled back.";
 // How the remedy in a stall's message begins. A full stop alone may belong to a name: "Dr. Ng".
 const REMEDY =
@@ -8,18 +11,33 @@ const REMEDY =
 // Return the status line, and whether it is a warning.
 export function describeStanding(peer) {
   const { finality, stall } = peer;
+  if (!finality) return describeWithoutWitnesses(peer);
   const stalled = stall ? `Not final: ${diagnosis(stall)}. ` : "";
   const isCutOff = !peer.caught_up && !peer.links.length;
   if (isCutOff) return [`Cut off: no other peer is reachable. ${stalled}${TENTATIVE}`, true];
   if (!peer.caught_up)
     return [`This peer is still catching up. ${stalled}Prices may be stale.`, true];
-  if (!finality) return ["Without witnesses, no trade here is ever final.", false];
   if (stall) return [`${stalled}${TENTATIVE}`, true];
   const { present, unlinked, needed } = finality;
   // A peer that is not a witness needs no links to those that may be online.
   if (present + unlinked < needed)
     return [`Not final: ${present} of ${needed} needed witnesses reachable. ${TENTATIVE}`, true];
   return ["", false];
+}
+
+// A peer cannot tell a partition from a crash of the others, so it says only that books may differ.
+function describeWithoutWitnesses({ caught_up, links, unreachable }) {
+  const mayDiffer = `books may differ. ${TENTATIVE}`;
+  if (!links.length && caught_up) return [`No other peer is linked: ${mayDiffer}`, true];
+  if (!links.length) return [`Cut off from all peers: ${mayDiffer}`, true];
+  if (unreachable.length) return [`Cut off from ${listed(unreachable)}: ${mayDiffer}`, true];
+  if (!caught_up) return ["This peer is still catching up. Prices may be stale.", true];
+  return ["Trades are tentative: an order that arrives late can roll them back.", false];
+}
+
+function listed(peers) {
+  if (peers.length > MAX_NAMED) return `${peers.length} peers`;
+  return new Intl.ListFormat("en-GB").format(peers.map(nameOf).sort());
 }
 
 // Return the cause and the missing witnesses. The message's later sentences are for an operator.

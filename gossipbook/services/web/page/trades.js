@@ -1,11 +1,12 @@
 // The newest trades: pale with a ring while they may be rolled back, solid with a dot when final.
+// Without witnesses all are tentative, so all have the ring, and none is pale.
 
 import { grouped } from "./decimals.js";
 import { $, byTime, clock, fill, make, write } from "./elements.js";
 
 const SHOWN = 80;
 
-export function drawTrades({ view, rollbacks }) {
+export function drawTrades({ peer, view, rollbacks }) {
   const own = rollbacks.trades.filter(({ market }) => market === view?.market);
   const struck = [...own, ...(view?.justRolledBack() ?? [])].map((trade) => ({
     ...trade,
@@ -13,7 +14,10 @@ export function drawTrades({ view, rollbacks }) {
     rolledBack: true,
   }));
   const trades = [...struck, ...(view?.newestTrades() ?? [])].sort(byTime).slice(0, SHOWN);
-  fill($("#trades tbody"), trades, { key: ({ id }) => id, create: createTrade, show: showTrade });
+  const show = (row, trade) => showTrade(row, trade, peer);
+  fill($("#trades tbody"), trades, { key: ({ id }) => id, create: createTrade, show });
+  $("#finality-legend").hidden = !peer?.finality;
+  $("#tentative-legend").hidden = !peer || !!peer.finality;
   $("#trades table").hidden = !trades.length;
   $("#trades .empty").hidden = !view || trades.length > 0;
 }
@@ -28,9 +32,10 @@ function createTrade() {
   return make("tr", {}, make("td"), make("td"), make("td"), state);
 }
 
-function showTrade(row, trade) {
+function showTrade(row, trade, peer) {
   const { price, quantity, time, taker_side: side, own_side: own, final, rolledBack } = trade;
-  const standing = rolledBack ? "rolled back" : final ? "final" : "may be rolled back";
+  const tentative = peer.finality ? "may be rolled back" : "tentative";
+  const standing = rolledBack ? "rolled back" : final ? "final" : tentative;
   const title = { buy: "You bought, ", sell: "You sold, " }[own] ?? "";
   if (row.shown === trade && row.title === title + standing) return;
   row.shown = trade;

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -20,6 +19,7 @@ import pytest
 from support.browser import (
     FAILED_REQUEST,
     chromium,
+    download_fills,
     pages,
     place,
     profile,
@@ -250,14 +250,6 @@ def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop)
 # ---------------------------------------------------------------- fills
 
 
-def download_fills(page: Page, delimiter: str = ",") -> tuple[str, list[dict[str, str]]]:
-    """Download the CSV file, and return its name and its rows."""
-    with page.expect_download() as download:
-        page.get_by_role("button", name="Download CSV").click()
-    with download.value.path().open(encoding="utf-8-sig", newline="") as file:
-        return download.value.suggested_filename, list(csv.DictReader(file, delimiter=delimiter))
-
-
 def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     browser: Browser, shop: Shop
 ) -> None:
@@ -324,10 +316,9 @@ def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser
         shop.place(shop.bob, tea("buy", "5", 2))
         place(page, "sell", "2", "5")
         expect(page.locator("#fills td")).to_have_text(
-            ["sold 2 at 5.00", "bob", re.compile(":"), "not final"]
+            ["sold 2 at 5.00", "bob", re.compile(":"), "tentative"]
         )
         expect(page.locator("#position")).to_have_text("−2")
-        expect(page.locator("#download")).to_be_hidden()
 
 
 def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:

@@ -1,0 +1,93 @@
+"""The HTTP API in a network without witnesses: every route works, or names the one that does."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+from support.co_op import tea
+from support.trio_peers import keypair, linked_peers, until
+
+import gossipbook as gb
+
+pytest.importorskip("gossipbook.services.web", reason="needs gossipbook[web]")
+
+from support.web_client import ApiClient, api_of
+
+pytestmark = [pytest.mark.long, pytest.mark.trio]
+
+MEMBERS = {name: keypair(number).peer_id for number, name in enumerate(["ann", "bob"], 1)}
+GENESIS = gb.Genesis("shop", [gb.Market("TEA")], MEMBERS, witnesses=[])
+BID = {"market": "TEA", "side": "buy", "price": "5", "quantity": "3"}
+
+
+@asynccontextmanager
+async def shop() -> AsyncIterator[tuple[gb.Peer, gb.Peer, ApiClient]]:
+    """Yield Ann, Bob, and Ann's API."""
+    async with linked_peers(2, genesis=GENESIS) as (ann, bob), api_of(ann) as api:
+        yield ann, bob, api
+
+
+async def test_own_trades_are_tentative_and_name_the_counterparty() -> None:
+    async with shop() as (ann, bob, api):
+        await ann.submit([tea("buy", 5, 1), tea("buy", 4, 2)])
+        await gb.wait_until_equal([ann, bob])
+        await bob.submit([tea("sell", 4, 3), tea("sell", 9, 7), tea("buy", 9, 7)])
+        await gb.wait_until_equal([ann, bob])
+
+        async def read(query: str) -> list[tuple[object, ...]]:
+            trades = await api.ok(f"GET /api/trades?market=TEA&{query}")
+            return [(it["quantity"], it["final"], it.get("counterparty_name")) for it in trades]
+
+        assert await read("own=true") == [("1", False, "bob"), ("2", False, "bob")]
+        assert await read("own=true&last=1") == [("2", False, "bob")]
+        assert await read("own=false&last=1") == [("7", False, None)]
+        assert await read("own=true&final=true") == []
+
+
+@pytest.mark.parametrize(
+    ("route", "remedy"),
+    [
+        ("GET /api/fills?market=TEA", "/api/trades?own=true"),
+        ("GET /api/ledger?market=TEA&since=0", "/api/trades?own=true"),
+        ("GET /api/exposure?market=TEA", "/api/position and the open orders of /api/orders"),
+        ("GET /api/position?market=TEA&final=true", "leave out final"),
+    ],
+)
+async def test_read_that_needs_finality_names_its_replacement(route: str, remedy: str) -> None:
+    async with shop() as (_, _, api):
+        reply = await api.request(route)
+        assert reply.error == (400, "NoFinality") and remedy in reply.json["message"]
+
+
+async def test_orders_are_amended_and_cancelled_but_never_awaited() -> None:
+    async with shop() as (ann, _, api):
+        order_id = (await api.ok("POST /api/orders", BID))["id"]
+        url, wait = f"/api/orders?id={order_id}", {"wait": "final"}
+        batch = {"commands": [{"action": "cancel", "id": order_id}, {"action": "place", **BID}]}
+        for route, body in [
+            (f"PATCH {url}", {"price": "6"} | wait),
+            (f"DELETE {url}&wait=final", None),
+            ("POST /api/batch", batch | wait),
+        ]:
+            reply = await api.request(route, body)
+            assert reply.error == (400, "NoFinality") and "without wait" in reply.json["message"]
+        assert ann.entry_count == 1
+
+        amended = await api.ok(f"PATCH {url}", {"price": "6", "reduce_by": "1"})
+        assert (amended["price"], amended["remaining"], amended["final"]) == ("6", "2", False)
+        old, new = (await api.ok("POST /api/batch", batch))["orders"]
+        assert (old["state"], new["state"]) == ("cancelled", "open")
+        assert (await api.ok(f"DELETE /api/orders?id={new['id']}"))["state"] == "cancelled"
+        await api.ok("POST /api/orders", BID)
+        assert len(await api.ok("DELETE /api/orders?market=TEA")) == 1
+        assert await api.ok("GET /api/orders") == []
+
+
+async def test_peer_that_says_goodbye_is_not_unreachable() -> None:
+    genesis, network = gb.Genesis("open", [gb.Market("TEA")]), gb.MemoryNetwork()
+    async with linked_peers(1, genesis=genesis, network=network) as (ann,), api_of(ann) as api:
+        options = {"transport": network.transport("guest"), "bootstrap": [ann.address]}
+        async with gb.open_peer(genesis, keypair(2), **options):
+            await until(ann.peers, "the guest has linked")
+        await until(lambda: not ann.peers(), "the guest has left")
+        assert (await api.ok("GET /api/peer"))["unreachable"] == []
