@@ -125,7 +125,7 @@ def test_commands_parse(page: Path) -> None:
         "`python -m bench run convergense`",
         "`python -m bench run spread --set gossip.fan_out=3`",
         "```sh\npython -m gossipbook.experiments rows flood.toml --tsv\n```",
-        "    ann$ gossipbook peer --listen 0.0.0.0:7000",
+        "    ann$ gossipbook last-word ann.db",
         "    gossipbook peer ... \\\n        --keep everything",
         "    gossipbook peer ... <<'END'\n    buy 1\n    END",
         "    TEA> list TEA tik 1",
