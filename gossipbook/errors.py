@@ -108,7 +108,7 @@ class ClockError(GossipbookError):
 
 
 class NoFinality(UsageError):
-    """The network has no witnesses, so nothing in it becomes final."""
+    """The call needs witnesses, and the network has none. The message names what to use instead."""
 
 
 class ClientIdTooOld(GossipbookError):
