@@ -13,8 +13,7 @@ from gossipbook.genesis import MAX_WITNESSES, time_at
 
 EXAMPLE = Path(__file__).with_name("example.toml")
 NO_WITNESSES = (
-    "warning: this network has no witnesses, so no trade ever becomes final, there is no ledger, "
-    "and members and markets never change."
+    "This network has no witnesses: every trade stays tentative, and members and markets are fixed."
 )
 NO_NAMES = "Peers will show ids instead of names; a [members] table names them."
 
@@ -55,20 +54,30 @@ def genesis(
             click.echo(text, err=True)
         if not network.names:
             click.echo(NO_NAMES, err=True)
-        click.echo(
-            f"Give {path} to every participant; each of them then runs\n"
-            f"  gossipbook keygen me.key          (once, unless there is a key already)\n"
-            f"  gossipbook peer --network {path} --key me.key --store me.db "
-            "--listen 0.0.0.0:7000 --join HOST:7000\n"
-            "The first peer omits --join, and can trade once another has linked to it.\n"
-            f"{ALONE_RULE}\n"
-            "After a lost store, start with --rejoin.",
-            err=True,
+        click.echo(describe_start(network, path), err=True)
+
+
+def describe_start(network: gb.Genesis, path: Path) -> str:
+    """Say how the participants start their peers. A network that lists no key needs no `keygen`."""
+    addresses = "--listen 0.0.0.0:7000 --join HOST:7000"
+    if network.members is None and not network.witnesses:
+        return (
+            f"Give {path} to every participant; each of them then runs, with their own name,\n"
+            f"  gossipbook peer ann --network {path} {addresses}\n"
+            "The first start creates ann.key and ann.db. The first peer omits --join."
         )
+    return (
+        f"Give {path} to every participant; each of them then runs\n"
+        "  gossipbook keygen me.key          (once, unless there is a key already)\n"
+        f"  gossipbook peer --network {path} --key me.key --store me.db {addresses}\n"
+        "The first peer omits --join, and can trade once another has linked to it.\n"
+        f"{ALONE_RULE}\n"
+        "After a lost store, start with --rejoin."
+    )
 
 
 def describe_finality(network: gb.Genesis) -> list[str]:
-    """Say how many witnesses must be online, with a warning if there are none or all must be."""
+    """Say how many witnesses must be online, with a warning if all must be."""
     count, needed = len(network.witnesses), gb.Membership.of(network).quorum
     if not count:
         remedy = 'write witnesses = ["alice", "bob"] above the first table'
@@ -76,7 +85,7 @@ def describe_finality(network: gb.Genesis) -> list[str]:
             remedy = "add a [members] table, or create the network with `gossipbook start`"
         elif len(network.members) > MAX_WITNESSES:
             remedy += f": the default, all members, applies only up to {MAX_WITNESSES} members"
-        return [NO_WITNESSES, f"  To get witnesses, {remedy}."]
+        return [NO_WITNESSES, f"  If trades must become final, {remedy}."]
     if needed < count:
         return [f"{needed} of the {count} witnesses must be online for trades to become final."]
     who = "the sole witness" if count == 1 else f"all {count} witnesses"

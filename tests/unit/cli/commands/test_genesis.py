@@ -29,19 +29,27 @@ def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
     result = run(toml)
     assert result.exit_code == 0, result.output
     assert result.stdout == GENESIS.network_id.hex() + "\n"  # only the id, for scripts
-    assert "gossipbook peer --network" in result.stderr and "keygen" in result.stderr
-    assert ALONE_RULE in result.stderr
-    assert gb.Genesis.load(toml.with_suffix(".network")) == GENESIS
+    path = toml.with_suffix(".network")
+    assert f"gossipbook peer ann --network {path} " in result.stderr
+    assert "keygen" not in result.stderr
+    assert gb.Genesis.load(path) == GENESIS
+
+
+@pytest.mark.parametrize("keys", ['witnesses = ["{}"]', 'members = ["{}"]\nwitnesses = []'])
+def test_network_that_lists_keys_is_started_with_key_and_store(toml: Path, keys: str) -> None:
+    toml.write_text(f"{keys.format(keypair(1).peer_id.hex())}\n{TOML}")
+    advice = run(toml).stderr
+    assert "gossipbook peer --network" in advice and "keygen" in advice and ALONE_RULE in advice
 
 
 @pytest.mark.parametrize(
     ("count", "options", "text"),
     [
-        (0, "", "warning: this network has no witnesses"),
+        (0, "", "This network has no witnesses"),
         (1, "", "warning: the sole witness must be online"),
         (3, "", "warning: all 3 witnesses must be online"),
         (3, 'quorum = "majority"', "2 of the 3 witnesses must be online"),
-        (3, "witnesses = []", "warning: this network has no witnesses"),
+        (3, "witnesses = []", "This network has no witnesses"),
         (5, "", "4 of the 5 witnesses must be online"),
         (31, "", "21 of the 31 witnesses must be online"),
         (32, "", "applies only up to 31 members"),
@@ -54,14 +62,14 @@ def test_output_says_how_many_witnesses_must_be_online(
     toml.write_text(f"{options}\n{TOML}" + f"[members]\n{members}" * bool(count))
     result = run(toml)
     assert text in result.stderr and len(result.stdout.split()) == 1
-    assert ("warning" in result.stderr) == (" of the " not in text)
+    assert ("warning" in result.stderr) == text.startswith("warning")
     assert ("instead of names" in result.stderr) == (count == 0)
 
 
-def test_unchanged_example_warns_that_it_lacks_names_and_finality(toml: Path) -> None:
+def test_unchanged_example_says_that_it_lacks_names_and_finality(toml: Path) -> None:
     toml.write_text(run("--example").stdout)
-    warnings = run(toml).stderr
-    assert "no trade ever becomes final" in warnings and "instead of names" in warnings
+    facts = run(toml).stderr
+    assert "every trade stays tentative" in facts and "instead of names" in facts
 
 
 def test_show_gives_the_size_of_the_quorum(tmp_path: Path) -> None:
