@@ -35,7 +35,7 @@ SUBCOMMANDS = {
     "replay": Subcommand("replay", "replay", "Replay recorded orders, and compare the results."),
     "simulate": Subcommand("demo", "simulate", "Simulate trading through faults."),
     "start": Subcommand("start", "start", "Start a market, and invite others."),
-    "trades": Subcommand("trades", "trades", "Export the final trades in a store as CSV."),
+    "trades": Subcommand("trades", "trades", "Export the trades in a store as CSV."),
 }
 
 

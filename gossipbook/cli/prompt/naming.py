@@ -31,7 +31,9 @@ async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> A
     assign_name(peer, store, key, name)
     named, fields = f"{key.hex()} is {name}", {"peer_id": key.hex(), "name": name, "done": False}
     obstacle = peer.submit_obstacle
-    if not (peer.peer_id in peer.membership.witnesses or inspection.runs_autopilot(peer)):
+    if not peer.genesis.witnesses:
+        obstacle = "each peer keeps its own names"
+    elif not (peer.peer_id in peer.membership.witnesses or inspection.runs_autopilot(peer)):
         obstacle = "only witnesses name a member for everybody"
     if obstacle is None:
         try:

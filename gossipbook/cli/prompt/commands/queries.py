@@ -26,9 +26,16 @@ from gossipbook.cli.prompt.ledger_page import answer_ledger
 from gossipbook.cli.prompt.members import (
     require_not_retired,
 )
-from gossipbook.cli.prompt.positions import answer_fills, answer_funds, answer_position
+from gossipbook.cli.prompt.needs_witnesses import REFUSED_FILTERS
+from gossipbook.cli.prompt.positions import (
+    answer_fills,
+    answer_funds,
+    answer_position,
+    answer_tentative_fills,
+)
 from gossipbook.cli.prompt.rounds import folded_table
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.needs_witnesses import no_finality
 from gossipbook.peer import inspection
 from gossipbook.peer.member_lookup import find_key, known_keys
 from gossipbook.services.json_fields import market_fields, pick
@@ -203,7 +210,8 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
         fields.append(names.describe_trade(trade)[1])
     shown = f"{len(rows):,} of " if total > len(rows) else ""
     tones: list[Tone] = ["good" if row["own_side"] else "plain" for row in fields]
-    lines = [Line(f"{symbol}: {shown}{total:,} {plural('trade', total)}")]
+    state = "" if session.peer.genesis.witnesses else " (tentative)"
+    lines = [Line(f"{symbol}: {shown}{total:,} {plural('trade', total)}{state}")]
     if trades:
         heads = ("time (UTC)", ">price", ">quantity", "taker", "", "maker", "")
         lines += table(heads, rows, tones)
@@ -272,7 +280,12 @@ async def fills(session: SessionState, count: int, market: str | None, **filters
     fills from 500
     fills 100 in BTC-USD after 2026-01-31
     """
-    return await answer_fills(session.peer, market or session.market, limit=count, **filters)
+    peer, symbol = session.peer, market or session.market
+    if peer.genesis.witnesses:
+        return await answer_fills(peer, symbol, limit=count, **filters)
+    if any(value is not None for value in filters.values()):
+        raise no_finality(peer.genesis, REFUSED_FILTERS)
+    return answer_tentative_fills(peer, symbol, count)
 
 
 @click.command(cls=Command)

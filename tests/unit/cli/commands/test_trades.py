@@ -333,6 +333,7 @@ def test_write_ahead_log_of_killed_peer_is_read_but_not_modified(tmp_path: Path)
 def test_network_without_witnesses_has_no_export(tmp_path: Path) -> None:
     result = run("trades", unpack(HERE / "0339918" / "no-witnesses.db.gz", tmp_path))
     assert result.exit_code == 2 and "has no witnesses, so no trade is final" in result.stderr
+    assert "add --tentative" in result.stderr and not result.stdout
 
 
 def test_export_of_release_0_3_store_shows_where_the_ledger_begins(tmp_path: Path) -> None:

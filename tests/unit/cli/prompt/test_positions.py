@@ -103,8 +103,7 @@ async def test_without_witnesses_there_is_a_position_but_no_final_fill() -> None
         await alice.do("sell 2 5")
         await alice.do("buy 2 5")
         assert (await alice.do("position in TEA")).fields["bought"] == "2"
-        with pytest.raises(gb.NoFinality, match="no fill is final"):
-            await alice.do("fills")
+        assert "fills" not in (await alice.do("fills")).fields
         with pytest.raises(gb.NoFinality):
             await alice.do("position final")
 

@@ -1,0 +1,46 @@
+"""The export of a network without witnesses: its trades as they stand now.
+
+There is no ledger, so the export replays the store, whether its peer is running or stopped. A late
+order can change any trade. Each row therefore has a `state` in place of the ledger's `number`.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import gossipbook as gb
+from gossipbook.cli.common.settlement import TradeRow, trade_cells
+from gossipbook.cli.ledger.source import require_intact
+from gossipbook.ledger.query import Query
+from gossipbook.storage.offline_peer import StoredPeer, read_store
+
+TENTATIVE_COLUMNS = (*TradeRow._fields[:-1], "state")
+TENTATIVE_WARNING = "these trades are tentative: a late order may change or remove any of them"
+
+
+def read_peer(store: str) -> StoredPeer:
+    """Load a store. Raises UsageError if its network has witnesses, and StoreError."""
+    peer = read_store(store)
+    if peer.genesis.witnesses:
+        raise gb.UsageError(
+            f"{peer.genesis.name!r} has witnesses, so its trades become final; leave out "
+            "--tentative to export those"
+        )
+    require_intact(peer, store)
+    return peer
+
+
+def tentative_rows(
+    peer: StoredPeer, symbols: Sequence[str], query: Query, names: Mapping[gb.PeerId, str]
+) -> Iterator[tuple[object, ...]]:
+    """Yield the trades with the query's keys and times, market by market, in merge order."""
+    for symbol in symbols:
+        for trade in peer.trades(symbol):
+            if _is_selected(trade, query):
+                yield *trade_cells(trade, names), "tentative"
+
+
+def _is_selected(trade: gb.Trade, query: Query) -> bool:
+    if query.keys and trade.buyer not in query.keys and trade.seller not in query.keys:
+        return False
+    if query.after is not None and trade.time < query.after:
+        return False
+    return query.before is None or trade.time < query.before
