@@ -66,3 +66,5 @@ if __name__ == "__main__":
         trio.run(main, sys.argv[1], sys.argv[2], sys.argv[3:])
     except* KeyboardInterrupt:
         pass
+    except* gb.GossipbookError as errors:  # such as a port that is in use
+        sys.exit(str(errors.exceptions[0]))

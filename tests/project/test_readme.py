@@ -1,6 +1,7 @@
 """The README's examples run, and the documented `make` targets exist."""
 
 import re
+import socket
 import time
 from pathlib import Path
 from typing import Any
@@ -10,29 +11,52 @@ from hypothesis import Phase, seed
 from support.library_bugs import CONVERGENCE_BUGS
 from support.plain_market import Terminals, lose_store, with_free_ports
 from support.programs import run_python
+from support.prompts import dialogues_in, expect, prompts_of
 
 import gossipbook as gb
 from gossipbook.storage.offline_peer import open_ledger
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
-FIRST_PROGRAM, APP, PROPERTY_TEST = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
-(FIRST_OUTPUT,) = re.findall(r"```text\n(.*?)```", README, re.DOTALL)
+APP, PROPERTY_TEST = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
 
 
 @pytest.mark.long
-def test_first_program_prints_the_output_shown(tmp_path: Path) -> None:
-    done = run_python("-c", FIRST_PROGRAM, cwd=tmp_path)
-    assert (done.stdout, done.stderr) == (FIRST_OUTPUT, "")
+def test_two_terminals_and_the_app_trade_as_shown(tmp_path: Path) -> None:
+    readme = with_free_ports(README)
+    (bid,) = re.findall(r"Ann types `(.*?)`", readme)
+    ((offer, sold),) = dialogues_in(readme)[0]
+    (app,) = re.findall(r"(?m)^    cat\$ python app.py (.*)", readme)
+    (position,) = re.findall(r"(?m)^    (quantity .*)", readme)
+    (tmp_path / "app.py").write_text(APP)
+    with prompts_of(readme, tmp_path) as prompts, Terminals(tmp_path, "app.py") as apps:
+        prompts.type("ann", bid)
+        prompts.type("bob", "wait entries 1")
+        expect(prompts, "bob", offer, sold)
+        apps.start(*app.split())
+        apps.wait_for_text("cat", position)
+
+
+@pytest.mark.long
+def test_app_prints_one_line_for_a_busy_port(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        address = f"127.0.0.1:{busy.getsockname()[1]}"
+        done = run_python("-c", APP, "ann", "sell", address, cwd=tmp_path)
+    (line,) = done.stderr.splitlines()
+    assert address in line and done.returncode == 1
 
 
 @pytest.mark.long
 def test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    commands = re.findall(r"(?m)^    \w+\$ python app.py (.*)", with_free_ports(README))
-    (shown,) = re.findall(r"(?m)^    (quantity .*)", README)
-    expected = {"ann": "quantity -3, cash 150 (bought 0, sold 3)", "bob": shown}
+    commands = with_free_ports(
+        "ann sell 127.0.0.1:7001 127.0.0.1:7002\nbob buy 127.0.0.1:7002 127.0.0.1:7001"
+    ).splitlines()
+    expected = {
+        "ann": "quantity -3, cash 150 (bought 0, sold 3)",
+        "bob": "quantity 3, cash -150 (bought 3, sold 0)",
+    }
     # A background job would ignore Ctrl-C.
     prelude = "import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
     (tmp_path / "app.py").write_text(prelude + APP)

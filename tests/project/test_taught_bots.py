@@ -546,7 +546,7 @@ def printed(path, *phrases, **names):
         blocks = re.findall(r"(?ms)^```py(?:thon)?\n(.*?)^```", source)
         source = "".join(next(block for block in blocks if phrase in block) for phrase in phrases)
     module = ast.parse(source)
-    runs_main = ast.Expr | ast.With
+    runs_main = ast.Expr | ast.With | ast.Try
     module.body = [node for node in module.body if not isinstance(node, runs_main)]
     for node in module.body:
         match node:

@@ -1,14 +1,16 @@
-"""The program of "Equal peers" does what the guide shows, and its market can gain a witness."""
+"""The commands and programs of "Equal peers" do what it shows, and a witness can be added."""
 
 import csv
 import io
 import re
 import runpy
+import socket
 import sys
 
 import pytest
-from support.plain_market import Terminals, addresses_of_the_guide
+from support.plain_market import Terminals, addresses_of_the_guide, with_free_ports
 from support.programs import ROOT, run_python
+from support.prompts import dialogues_in, expect, prompts_of
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -24,6 +26,30 @@ GUIDE, RECIPE = SECTIONS["The program"], SECTIONS["Adding a witness"]
 
 PRELUDE = "import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
 """A background job would ignore Ctrl-C."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("heading", ["One command", "A closed group"])
+def test_prompts_answer_as_the_guide_shows(heading, tmp_path):
+    section = with_free_ports(SECTIONS[heading])
+    for set_up in re.findall(r"(?s)```python\n(.*?)```", section):
+        assert run_python("-c", set_up, cwd=tmp_path).returncode == 0
+    of_ann, of_bob = dialogues_in(section)
+    with prompts_of(section, tmp_path) as prompts:
+        for turn in of_ann:
+            expect(prompts, "ann", *turn)
+        prompts.type("bob", f"wait entries {len(of_ann)}")
+        for turn in of_bob:
+            expect(prompts, "bob", *turn)
+
+
+@pytest.mark.long
+def test_program_prints_one_line_for_a_busy_port(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        address = f"127.0.0.1:{busy.getsockname()[1]}"
+        done = run_python(EXAMPLE, "ann", address, cwd=tmp_path)
+    (line,) = done.stderr.splitlines()
+    assert address in line and done.returncode == 1
 
 
 def test_guide_prints_the_example():
