@@ -27,7 +27,7 @@ def draw(link: str) -> None:
 
 
 if __name__ == "__main__":
-    command = [sys.executable, "-m", "gossipbook", "demo", "--web"]
+    command = [sys.executable, "-m", "gossipbook", "demo", "--web", "--no-witnesses"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as demo:
         try:
             links = (re.search(r"http://\S+", line) for line in demo.stdout)
