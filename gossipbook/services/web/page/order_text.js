@@ -30,11 +30,12 @@ export function whatOf({ side, quantity, price }) {
   return `${side} ${grouped(quantity)} ${price ? `at ${grouped(price)}` : "at market"}`;
 }
 
-export function stateOf(order, fills) {
+export function stateOf(order, { peer, fills }) {
   const { state, final } = order;
   if (state === "waiting") return "signed, not in the book yet";
   if (state === "unknown") return "no longer known to this peer";
-  const parts = [outcomeOf(order), averageOf(order, fills), final ? "" : "may still change"];
+  const caveat = peer.finality ? "may still change" : "tentative";
+  const parts = [outcomeOf(order), averageOf(order, fills), final ? "" : caveat];
   return parts.filter(Boolean).join(" · ");
 }
 

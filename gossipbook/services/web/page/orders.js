@@ -97,7 +97,7 @@ function showRow(row, order) {
   write(name, numberOf(order));
   write(market, order.market === state.market.market ? "" : `${order.market} `);
   write(what, whatOf(order));
-  write(status, order.isGone ? "" : stateOf(order, state.fills));
+  write(status, order.isGone ? "" : stateOf(order, state));
   actions.hidden = !state.mayTrade;
   actions.classList.toggle("idle", !isActive); // invisible, but keeps the row's height
   amendButton.hidden = order.state === "waiting";

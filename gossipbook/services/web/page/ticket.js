@@ -105,7 +105,7 @@ function currentAnswer({ peer, view, fills, mayTrade }) {
   const name = [numberOf(order), whatOf(order)].filter(Boolean).join(" ");
   // The state of an order in another market would not be kept up to date.
   if (order.market !== view?.market) return { text: `${name} in ${order.market}` };
-  return { text: `${name}: ${stateOf(order, fills)}`, isBad: order.state === "rejected" };
+  return { text: `${name}: ${stateOf(order, { peer, fills })}`, isBad: order.state === "rejected" };
 }
 
 // Price times quantity; for a market order, what the book offers now.

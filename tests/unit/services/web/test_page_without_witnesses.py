@@ -84,6 +84,7 @@ def test_old_fill_survives_a_reload_and_is_exported_as_tentative(shop: Shop) -> 
         re.compile("^bought 2 at 5bob.*tentative$")
     )
     expect(page.locator("#fills .hint")).to_be_hidden()
+    expect(page.locator("#orders .state").first).to_have_text(re.compile("· tentative$"))
     assert "final" not in page.locator("body").inner_text().lower()
     assert serious_violations(page) == []
 
