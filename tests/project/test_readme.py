@@ -35,6 +35,7 @@ def test_two_terminals_and_the_app_trade_as_shown(tmp_path: Path) -> None:
         expect(prompts, "bob", offer, sold)
         apps.start(*app.split())
         apps.wait_for_text("cat", position)
+        expect(prompts, "bob", "fills", ["tentative"])
 
 
 @pytest.mark.long
