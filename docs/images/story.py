@@ -12,17 +12,18 @@ PAGE = Path(__file__).parents[1] / "story.html"
 
 
 def draw() -> None:
-    """Take the screenshot while two peers are partitioned from the rest."""
+    """Take the screenshot while the two sides of the partition have different roots."""
     from screenshot import screenshot
 
     with screenshot(PAGE.as_uri(), PICTURE, width=1200, height=720) as page:
-        page.keyboard.press("ArrowRight")
-        page.wait_for_timeout(5_000)
         page.keyboard.press("Space")
+        page.get_by_role("button", name="two roots").click()
+        page.wait_for_function("() => !awake && !document.getAnimations().length")
 
 
 if __name__ == "__main__":
-    subprocess.run([sys.executable, "-m", "gossipbook", "demo", "--page", str(PAGE)], check=True)
+    command = ["gossipbook", "demo", "--no-witnesses", "--page", str(PAGE)]
+    subprocess.run([sys.executable, "-m", *command], check=True)
     try:
         draw()
     except ImportError:

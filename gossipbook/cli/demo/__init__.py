@@ -2,8 +2,8 @@
 
 Modules, in reading order::
 
-    the scenario        scenario.py, corruption.py, processes.py
+    the scenario        scenario.py, convergence.py, corruption.py, processes.py
     in a terminal       screen.py
-    as a recorded page  recorder.py, page.py, page_file.py
+    as a recorded page  recorder.py, root_recorder.py, page.py, page_file.py
     a live market       live_market.py
 """

@@ -3,8 +3,9 @@
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is a classic script, not a module
 "use strict";
 const recording = JSON.parse(document.getElementById("recording").textContent);
-const { chapters, peers, times, markets } = recording;
+const { chapters, peers, times, markets, roots } = recording; // only a run without witnesses has roots
 document.body.append(document.querySelector("template").content);
+for (const element of document.querySelectorAll(roots ? ".finality" : ".roots")) element.hidden = true;
 
 const $ = (selector) => document.querySelector(selector);
 const make = (tag, text = "", className = "") => Object.assign(document.createElement(tag), { textContent: text, className });
@@ -73,7 +74,7 @@ const departureTimes = flights.map(({ begins }) => begins), placementTimes = pla
 const networkView = $("#network"), canvas = $("canvas"), context = canvas.getContext("2d");
 const nodes = peers.map((peer, index) => {
   const node = make("button", "", "peer");
-  node.append(make("b"), " ", make("span", peer.name), " ", make("small"));
+  node.append(make("b"), " ", make("span", peer.name), " ", make("code"), " ", make("small"));
   node.onclick = () => { chosen = chosen === index ? null : index; draw(); };
   networkView.append(node);
   return node;
@@ -97,7 +98,7 @@ function arrange(states) {
   const width = networkView.clientWidth, height = networkView.clientHeight - $("#legend").offsetHeight, count = peers.length, apart = (2.6 * (width + height - 180)) / 2 / count;
   size = Math.max(16, Math.min(0.13 * Math.min(width, height), 0.62 * apart, 74));
   networkView.classList.toggle("many", apart < size + 28);
-  const middle = [width / 2, height / 2 - 6], rx = width / 2 - Math.max(0.75 * size, 34), ry = height / 2 - 0.75 * size - 20;
+  const middle = [width / 2, height / 2 - (roots ? 16 : 6)], rx = width / 2 - Math.max(0.75 * size, 34), ry = height / 2 - 0.75 * size - (roots ? 30 : 20);
   const places = ring(count, rx, ry), away = places.filter((_, index) => states[index] === "cut off");
   const [x, y] = away.reduce(([left, top], spot) => [left + spot[0], top + spot[1]], [0, 0]), long = Math.hypot(x, y) || 1;
   const aside = [x / long, y / long], room = away.length ? 0.2 : 0, along = (spot) => spot[0] * aside[0] + spot[1] * aside[1];
@@ -126,14 +127,16 @@ function draw() {
   arrange(states);
   links = valueAt(recording.links, frame) ?? [];
   const other = chosen ?? chapter.peer;
+  const comparesRoots = roots && !valueAt(recording.trading, frame); // orders in flight make all roots differ
   nodes.forEach((node, peer) => {
     const state = states[peer], words = state === "has proof" && states[chapter.peer] !== "forked" ? "" : STATES[state] ?? "";
     node.hidden = state === undefined;
     node.className = `peer ${state === "forked" ? state : ""} ${letters[peer] ? "" : "absent"} ${words && state !== "cut off" && state !== "has proof" ? "marked" : ""} ${peer === 0 || peer === other ? "chosen" : ""}`;
     node.style.setProperty("--book", `var(--${letters[peer] || "line"})`);
     node.children[0].textContent = letters[peer] || "–";
-    node.children[2].textContent = words;
-    node.setAttribute("aria-label", `${letters[peer] ? `Book ${letters[peer]}` : "No book"}: ${peers[peer].name}${words && ", "}${words}`);
+    node.children[2].textContent = comparesRoots && letters[peer] ? valueAt(roots[peer], frame) : "";
+    node.children[3].textContent = words;
+    node.setAttribute("aria-label", `${letters[peer] ? `Book ${letters[peer]}` : "No book"}: ${[peers[peer].name, node.children[2].textContent, words].filter(Boolean).join(", ")}`);
   });
   drawBooks([0, other], letters, frame);
   drawScore([0, other], frame);
@@ -195,7 +198,14 @@ function drawBooks(pair, letters, frame) {
       make("h3", "Offers to buy"), list("levels", levels.map((level) => row(bids[level], otherBook.bids))),
       make("h3", "Latest trades, seller → buyer"), list("trades", levels.map((level) => trade(trades[level], unit))),
     );
+    if (roots) title.after(rootLine(valueAt(roots[peer], frame)));
   });
+}
+
+function rootLine(root) {
+  const paragraph = make("p", "Merkle root ", "root");
+  paragraph.append(make("code", root));
+  return paragraph;
 }
 
 function trade(code, unit) {

@@ -6,6 +6,7 @@ import re
 import tempfile
 import webbrowser
 from base64 import b64encode
+from bisect import bisect_left, bisect_right
 from hashlib import sha256
 from html.parser import HTMLParser
 
@@ -221,6 +222,12 @@ def test_docs_page_has_the_current_script_and_style():
         assert shown.text_of(tag) == template.text_of(tag)
 
 
+def test_docs_page_shows_equal_peers():
+    recording = Page((ROOT / "docs/story.html").read_text("utf-8")).recording
+    assert recording["command"] == "gossipbook demo --page story.html --no-witnesses"
+    assert recording["chapters"][-1]["label"] == "converged"
+
+
 @pytest.mark.long
 def test_captions_describe_the_faults_with_numbers_from_the_run(played):
     scenario, recorder, outcome, _ = played
@@ -339,7 +346,80 @@ def test_conflicting_page_options_are_rejected(tmp_path, options, words):
     assert not list(tmp_path.iterdir())
 
 
+# ---------------------------------------------------------------- without witnesses
+
+
+@pytest.fixture(scope="module")
+def equal_peers(tmp_path_factory):
+    """The page of a run without witnesses, its recording, and the run's JSON output."""
+    file = tmp_path_factory.mktemp("page") / "story.html"
+    result = run(*SMALL, "--no-witnesses", "--json", "--page", str(file))
+    assert result.exit_code == 0, result.stderr
+    return file, Page(file.read_text("utf-8")).recording, result.stdout
+
+
+def values_in(recording, label, tracks):
+    """Return each track's value shortly before a chapter ends; None before its peer has joined."""
+    labels = [chapter["label"] for chapter in recording["chapters"]]
+    end_ms = recording["chapters"][labels.index(label) + 1]["at"]
+    frame = bisect_left(recording["times"], end_ms) - 2
+    return [[None, *values][bisect_right(frames, frame)] for frames, values in tracks]
+
+
+@pytest.mark.long
+def test_page_without_witnesses_tells_of_roots_and_not_of_finality(equal_peers):
+    _, recording, output = equal_peers
+    assert [chapter["label"] for chapter in recording["chapters"]] == [
+        "trading", "partition", "two roots", "healed", "late join", "crash", "restart", "fork",
+        "corruption", "converged",
+    ]  # fmt: skip
+    assert "final" not in json.dumps(recording["chapters"])
+    assert json.loads(output)["root"][:8] in recording["chapters"][-1]["text"]
+    assert recording["command"].startswith("gossipbook simulate --page story.html --no-witnesses -")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("label", "letters"),
+    [("two roots", ["A", "A", "A", "B", None]), ("corruption", ["A", "B", "A", "A", "A"])],
+)
+def test_peer_with_another_root_has_another_letter(equal_peers, label, letters):
+    _, recording, _ = equal_peers
+    assert values_in(recording, label, [peer["letters"] for peer in recording["peers"]]) == letters
+    roots = values_in(recording, label, recording["roots"])
+    assert len(set(roots)) == len(set(zip(roots, letters, strict=True))) == len(set(letters))
+
+
+@pytest.mark.long
+def test_recording_roots_does_not_change_the_run(equal_peers):
+    *_, output = equal_peers
+    assert run(*SMALL, "--no-witnesses", "--json").stdout == output
+
+
 # ---------------------------------------------------------------- in a browser
+
+
+@pytest.mark.long
+def test_browser_shows_roots_and_no_finality_without_witnesses(equal_peers):
+    file, recording, _ = equal_peers
+    roots = values_in(recording, "two roots", recording["roots"])
+    with chromium() as browser:
+        for width, scheme in ((1360, "light"), (390, "dark")):
+            problems = []
+            page = browser.new_page(viewport={"width": width, "height": 800}, color_scheme=scheme)
+            page.on("pageerror", problems.append)
+            page.goto(file.as_uri())
+            page.keyboard.press("Space")
+            for chapter in recording["chapters"]:
+                assert "final" not in page.locator("body").inner_text()
+                if chapter["label"] == "two roots":
+                    page.wait_for_function("() => !awake && !document.getAnimations().length")
+                    assert page.locator(".peer code").all_text_contents()[:4] == roots[:4]
+                    assert page.locator(".root code").all_inner_texts() == [roots[0], roots[3]]
+                    assert serious_violations(page) == []
+                page.keyboard.press("ArrowRight")
+            assert page.evaluate("document.documentElement.scrollWidth") <= width
+            assert problems == []
 
 
 @pytest.mark.long

@@ -5,6 +5,7 @@ These tests use real processes in real time, so each run is as short as possible
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -65,6 +66,18 @@ def test_faults_occur_in_order_and_peers_converge(played):
     )
     assert {peer["final"] for peer in correct} == {outcome["trades"]}
     assert outcome["final_trades_busted"] == 0 <= outcome["trades_taken_back"]
+
+
+@pytest.mark.long
+def test_processes_without_witnesses_show_roots_and_name_what_they_cannot_show():
+    result = run_python(*COMMAND[1:], "--no-witnesses", "--orders", "60")
+    assert result.returncode == 0, result.stderr
+    assert "rollback and a corrupt book, leave out --processes" in result.stdout
+    sides = re.search(r"alice has the root (\w+), and carol has (\w+)", result.stdout)
+    assert sides[1] != sides[2]
+    assert "all 3 peers have the root" in result.stdout
+    assert re.search(r"proofs +1 at every peer", result.stdout)
+    assert "final" not in result.stdout
 
 
 def test_rollback_that_is_notified_twice_is_counted_once(tmp_path):
