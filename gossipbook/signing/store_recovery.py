@@ -74,6 +74,7 @@ class StoreRecovery(Component):
         """Mark a lost store. One that is only behind its watermark keeps its record of votes, since
         the watermark shows the loss to the next start too.
         """
+        self._redial_wait.start()
         if self._was_lost and (self._record.is_missing_from_store or self._is_suspect):
             self._record.set_mark(self._mark)
             self._write_queue.save()

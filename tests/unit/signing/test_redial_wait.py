@@ -72,6 +72,17 @@ async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_befor
 
 
 @virtual_time
+async def test_wait_without_a_limit_is_announced_once_although_nobody_is_linked(caplog):
+    shop = Shop()
+    async with shop.open(ANN, rejoin=True, config=PATIENT):
+        await trio.sleep(4)
+        assert "take a new name" in caplog.text
+        async with shop.open(VISITOR, ANN):
+            await trio.sleep(10)
+    assert caplog.text.count("take a new name") == 1
+
+
+@virtual_time
 async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
     shop = Shop()
     files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
