@@ -12,6 +12,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.genesis.member_names import normalized_name
+from gossipbook.peer.key_file import creates_key
 from gossipbook.transport.address import reject_invitation
 
 NO_FILES = (
@@ -50,20 +51,18 @@ class PeerFiles:
         name = normalized_name(name)
         return cls(key=f"{name}.key", store=f"{name}.db", is_named=True)
 
-    @property
-    def creates_key(self) -> bool:
-        return self.is_named and not os.path.lexists(self.key)
+    def creates_key(self, genesis: gb.Genesis) -> bool:
+        return self.is_named and creates_key(self.key, genesis)
 
     def key_for(self, genesis: gb.Genesis) -> gb.Keypair | str:
         """Return the key as ``open_peer`` takes it: its path, unless it is older than its store.
 
         Raises UsageError, and NotAMember if the network can never admit the key.
         """
-        admits_new_keys = genesis.members is None or bool(genesis.witnesses)
-        if self.creates_key and admits_new_keys:
+        if self.creates_key(genesis):
             return self.key
         keypair = gb.Keypair.load(self.key)
-        if not (admits_new_keys or genesis.is_member(keypair.peer_id)):
+        if not (genesis.is_member(keypair.peer_id) or genesis.witnesses):
             problem = f"{keypair.peer_id.hex()} is not a member of {genesis.name!r}"
             raise gb.NotAMember(
                 f"{problem}; use a member's key, or a network file that lists this id"

@@ -81,7 +81,7 @@ def test_filters_select_markets_members_and_times(store: Path) -> None:
 def test_unknown_name_in_an_open_network_gives_the_own_key(tmp_path: Path) -> None:
     store, digits = write_store(tmp_path, gb.Genesis("open", MARKETS)), ALICE.hex()[:8]
     result = run("trades", store, "--tentative", "--member", "alice")
-    assert result.exit_code == 2 and f"own key is {digits}" in result.stderr
+    assert result.exit_code == 2 and f"give --member {digits}" in result.stderr
     assert lots(store, "--member", digits) == [1, 3, 4]
 
 
