@@ -47,9 +47,11 @@ def listening():
 
 @pytest.fixture
 def refusing():
-    with socket.socket() as bound:
-        bound.bind(("127.0.0.1", 0))
-        yield bound.getsockname()
+    """Reserve a port with a connection. macOS does not answer a dial of one that is only bound."""
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as client:
+        client.bind(("127.0.0.1", 0))
+        client.connect(server.getsockname())
+        yield client.getsockname()
 
 
 # ---------------------------------------------------------------- dialling
