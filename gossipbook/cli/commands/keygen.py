@@ -19,4 +19,8 @@ def keygen(file: str, show: bool) -> None:
     else:
         keypair = gb.Keypair.generate()
         keypair.save(file)
+        try:
+            gb.Keypair.load(file)
+        except gb.UsageError as error:  # the drive ignores permissions
+            click.echo(f"warning: {error}", err=True)
     click.echo(keypair.peer_id.hex())

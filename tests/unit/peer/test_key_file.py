@@ -1,16 +1,20 @@
 """``open_peer`` with a key's path knows an unused key from a lost store."""
 
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
+from click.testing import CliRunner
 from support.plain_market import lose_store
 from support.protocol_driver import key
 from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.cli.commands.keygen import keygen
+from gossipbook.peer.key_file import KeyFile
 
 pytestmark = pytest.mark.long
 
@@ -138,3 +142,88 @@ async def test_store_without_its_key_is_refused_with_a_remedy_that_works():
     lose_store(Path(), "ann")
     async with Shop().open(ANN, **FILES) as ann:
         assert await seconds_to_submit(ann) < 0.5
+
+
+def key_files():
+    return sorted(path.name for path in Path().glob("*key*"))
+
+
+@pytest.mark.parametrize("store", ["ann.db", gb.MemoryStore], ids=["file", "memory"])
+@pytest.mark.parametrize("witnesses", [[], [key(BOB).peer_id]], ids=["equal", "witness"])
+@virtual_time
+async def test_missing_key_file_is_named_and_no_key_is_left(store, witnesses):
+    shop = Shop(witnesses=witnesses)
+    files = {"key_path": "ann.key", "store": store() if callable(store) else store}
+    async with shop.open(ANN, **files) as ann:
+        pass
+    Path("ann.key").unlink()
+    with pytest.raises(gb.StoreError, match=rf"no key file 'ann.key'.* {ann.peer_id.hex()[:8]};"):
+        async with shop.open(ANN, **files):
+            pass
+    assert key_files() == []
+
+
+@virtual_time
+async def test_store_of_another_network_or_an_invalid_argument_leaves_no_key():
+    async with gb.open_peer(gb.Genesis("other", [gb.Market("JAM")]), key(ANN), store="ann.db"):
+        pass
+    with pytest.raises(gb.StoreError, match="another network"):
+        async with Shop().open(ANN, **FILES):
+            pass
+    with pytest.raises(gb.UsageError, match="keep_trades"):
+        async with Shop().open(ANN, keep_trades=5, **FILES):
+            pass
+    assert key_files() == []
+
+
+@pytest.mark.parametrize("winner_saves", ["ann.key.unused", "ann.key"])
+def test_loser_of_two_first_starts_takes_the_key_of_the_winner(winner_saves, monkeypatch):
+    generate = gb.Keypair.generate
+
+    def lose_the_race():
+        key(ANN).save(winner_saves)
+        return generate()
+
+    monkeypatch.setattr(gb.Keypair, "generate", lose_the_race)
+    assert KeyFile("ann.key", Shop().genesis).keypair.peer_id == key(ANN).peer_id
+    assert key_files() == [winner_saves]
+
+
+@virtual_time
+async def test_refused_start_leaves_no_doubt_once_the_key_has_signed():
+    key(ANN).save("ann.key")
+    start = partial(gb.open_peer, Shop().genesis, "ann.key", store="ann.db")
+    async with start() as ann:
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await ann.submit(ORDER)
+    for alone in True, None:
+        async with start(alone=alone) as ann:
+            assert await seconds_to_submit(ann) < 0.5
+
+
+@virtual_time
+async def test_advice_for_a_dangling_link_works():
+    Path("volume").mkdir()
+    Path("ann.key").symlink_to("volume/ann.key")
+    with pytest.raises(gb.UsageError, match=r"link to '.*volume/ann.key'.*give that path"):
+        async with Shop().open(ANN, **FILES):
+            pass
+    async with Shop().open(ANN, key_path="volume/ann.key", store="ann.db") as first:
+        pass
+    async with Shop().open(ANN, **FILES) as ann:
+        assert ann.peer_id == first.peer_id
+
+
+def test_key_is_saved_by_a_python_without_hard_links(monkeypatch):
+    monkeypatch.delattr("os.link")
+    assert gb.Keypair.load_or_create("ann.key").peer_id == gb.Keypair.load("ann.key").peer_id
+    assert [path.name for path in Path().iterdir()] == ["ann.key"]
+
+
+def test_drive_without_modes_gets_advice_beyond_chmod(monkeypatch):
+    save = gb.Keypair.save
+    monkeypatch.setattr(
+        gb.Keypair, "save", lambda self, path: (save(self, path), Path(path).chmod(0o777))
+    )
+    result = CliRunner().invoke(keygen, ["ann.key"])
+    assert result.exit_code == 0 and "move key and store to another drive" in result.stderr
