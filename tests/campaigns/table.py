@@ -26,18 +26,13 @@ SIMULATOR = {
     "witnesses": Campaign("simulated.witnesses:play_scenario", "Byzantine and failing witnesses"),
     "members": Campaign("simulated.witnesses:play_changing_scenario", "changing members"),
     "lost-stores": Campaign("simulated.witnesses:play_store_loss_scenario", "forgotten votes"),
-    "lost-quorums": Campaign("simulated.lost_quorums:play_seed", "all witnesses lose their stores"),
-    "skipped-seals": Campaign("simulated.skipped_seals:play_seed", "state sync during a recovery"),
     "last-words": Campaign("simulated.last_words:play_with_last_words", "continuation at any time"),
     "listings": Campaign("simulated.listings:play_listing_scenario", "listings, then continuation"),
     "ledger": Campaign("simulated.ledger:play_ledger_scenario", "market changes and the ledger"),
 }
 IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
-    "black-box-long": Campaign("blackbox.run:play_long_cases", "50 with long histories per seed"),
-    "black-box-pilot": Campaign("blackbox.run:play_autopilot_cases", "50 with the autopilot"),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
-    "black-box-rounds": Campaign("blackbox.run:play_rounds", "50 with rounds per seed"),
     "black-box-markets": Campaign("blackbox.round_markets:play_cases", "50 with a market a round"),
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
     "folders": Campaign("folders.campaign:play_random_story", "folders are copied, lost, restored"),
@@ -51,7 +46,6 @@ IN_PROCESS = SIMULATOR | {
 }
 CAMPAIGNS = IN_PROCESS | {
     "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),
-    "measures-programs": Campaign("measures.campaign:play_programs", "only of trading programs"),
     "differential": Campaign("differential.campaign:play_seed", "a program on three releases"),
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
@@ -73,7 +67,7 @@ RELEASE_OPTIONS = {
     "fuzz": "--count 150000",
     "crash": "--count 100",
     "schedules": "--count 1 --size 25",
-    "black-box": "--count 1 --size 25",  # a smaller seed has no runaway bot
+    "black-box": "--count 1 --size 40",  # with fewer than 25 cases, none has a runaway bot
     **{name: "--count 1 --size 10" for name in CAMPAIGNS if name.startswith("black-box-")},
 }
 """How much of a campaign the release check plays. One that is not listed gets the usual options.

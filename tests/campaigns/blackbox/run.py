@@ -327,19 +327,21 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     """Check ``size`` cases, of which two fifths play rounds, a sixth have long histories, an eighth
-    have a bot that keeps pausing, and a few have a runaway bot. A third of the others have one
-    witness and her guests. ``check_case(Case(...))`` reproduces one that fails.
+    each have the autopilot or a bot that keeps pausing, and a few have a runaway bot. A third of
+    the others have one witness and her guests. ``check_case(Case(...))`` reproduces one that fails.
     """
     faults = testing.FAULT_KINDS
     round_count, pause_count, flood_count = 2 * size // 5, size // 8, size // 25
-    long_count = size // 6
-    usual = st.one_of(cases(faults), cases(faults), idle_cases(faults), autopilot_cases())
+    long_count, autopilot_count = size // 6, size // 8
+    usual = st.one_of(cases(faults), cases(faults), idle_cases(faults))
     guests = cases(faults, has_guests=True)
-    other_count = size - round_count - pause_count - flood_count - long_count
+    other_count = size - round_count - pause_count - flood_count - long_count - autopilot_count
     counts = _check_shares(usual, guests, other_count, seed, shrink)
     counts += play_rounds(seed, size=round_count, shrink=shrink)
     if long_count:
         counts += play_long_cases(seed, size=long_count, shrink=shrink)
+    if autopilot_count:
+        counts += play_autopilot_cases(seed, size=autopilot_count, shrink=shrink)
     counts += play_pauses(seed, size=pause_count)
     return counts + play_floods(seed, size=flood_count)
 
