@@ -26,15 +26,13 @@ from support.repetition import repeated
         ("starting", 67),
         ("recovering", 23),
         ("checkpointing", 83),
-        pytest.param("repairing", 79, marks=pytest.mark.soak),
-        pytest.param("pruning", 131, marks=pytest.mark.soak),
         ("returning", 101),
-        pytest.param("joining", 41, marks=pytest.mark.soak),
     ],
 )
 def test_io_error_at_any_disk_call_loses_no_acknowledged_order(
     runner: ScriptRunner, script: str, every: int, tmp_path: Path
 ) -> None:
+    """This is a sample. The campaign ``crash-scripts`` has the other calls and scripts."""
     counts = Counts()
     cases = list(runner.script(script).failures())[:: 2 * every]
     with keeping_evidence(tmp_path):

@@ -14,7 +14,6 @@ from campaigns.crash.ledger import SCENARIOS
 from campaigns.crash.scratch import keeping_evidence
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Counts
-from support.repetition import soak_except
 
 pytestmark = pytest.mark.long
 
@@ -39,10 +38,11 @@ def test_no_trade_is_lost_by_a_power_loss_at_any_sync_or_rename(
     assert counts.kill_count == counts.events["power losses"] == len(cases) >= 5
 
 
-@pytest.mark.parametrize("name", soak_except(SCENARIOS, "ledger-writing", "ledger-repair"))
+@pytest.mark.parametrize("name", ["ledger-writing", "ledger-repair"])
 def test_no_trade_is_lost_by_a_kill_or_a_failing_disk_call(
     runner: ScriptRunner, name: str, tmp_path: Path
 ) -> None:
+    """This is a sample. The campaign ``crash-scripts`` has the other calls and scripts."""
     script, counts = runner.script(name), Counts()
     kills, failures = list(script.kills()), list(script.failures())
     with keeping_evidence(tmp_path):
