@@ -105,6 +105,14 @@ def test_partition_replaces_the_previous_one_and_heal_is_idempotent() -> None:
     assert not cluster.is_cut(1, 2)
 
 
+def test_one_way_partition_warns_if_every_peer_is_in_a_group() -> None:
+    cluster = cluster_of(3)
+    with pytest.warns(UserWarning, match="one_way has no effect") as shown:
+        cluster.partition({0}, {1, 2}, one_way=True)
+    assert shown[0].filename == __file__
+    assert cluster.is_cut(0, 1) and cluster.is_cut(1, 0)
+
+
 def test_one_way_partition_drops_messages_in_one_direction_only() -> None:
     cluster = cluster_of(3)
     cluster.partition({0}, one_way=True)

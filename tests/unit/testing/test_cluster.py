@@ -21,6 +21,12 @@ pytestmark = virtual_time
 CLUB = GENESIS.changed(members=[keypair(number).peer_id for number in (1, 2)], witnesses=None)
 
 
+async def test_one_way_partition_warns_if_every_peer_is_in_a_group():
+    async with testing.open_cluster(GENESIS, 2) as cluster:
+        with pytest.warns(UserWarning, match="one_way has no effect"):
+            cluster.partition({0}, {1}, one_way=True)
+
+
 @pytest.mark.parametrize("store", ["memory", "sqlite"])
 async def test_acknowledged_order_survives_a_crash(store):
     async with testing.open_cluster(GENESIS, 3, store=store) as cluster:
