@@ -13,6 +13,7 @@ from gossipbook.experiments.worlds._links import links
 from gossipbook.experiments.worlds._settings import RunSettings
 
 THERE = {"regions": [0, 1], "latency_ms": [90, 90]}
+ONE_WAY = {"s": 0, "do": "split", "one_way": True}
 BACK = {"regions": [1, 0], "latency_ms": [30, 30]}
 
 
@@ -69,6 +70,10 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"at": [{"s": 0, "do": "slow", "ms": 20, "count": 0}]}, "selects no peer"),
         ({"at": [{"s": 0, "do": "slow", "ms": 20, "share": 0}]}, "selects no peer"),
         ({"at": [{"s": 0, "do": do} for do in ("split", "split", "heal")]}, "replaces an earlier"),
+        (
+            {"peers": 4, "at": [ONE_WAY | {"bridge": 1}, {"s": 0, "do": "heal"}]},
+            "one_way has no effect",
+        ),
         ({"at": [{"s": 0, "do": "split"}]}, "the run itself healed a partition"),
         ({"repair": False, "link.loss": 1.0}, "the limit of 10 s cut short settled_s"),
     ],
