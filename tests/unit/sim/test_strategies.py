@@ -12,7 +12,7 @@ from typing import ClassVar
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import Bundle, rule, run_state_machine_as_test
+from hypothesis.stateful import Bundle, initialize, rule, run_state_machine_as_test
 from support.programs import run_python
 from support.repetition import repeated
 
@@ -334,6 +334,70 @@ def test_machine_may_use_the_name_peers_otherwise(peers) -> None:
     with warnings.catch_warnings(record=True, action="always") as shown:
         type("Two", (ClusterMachine,), {"peers": peers, "peer_count": 2})()
     assert shown == []
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    {
+        "genesis": GENESIS,
+        "peer_count": 5,
+        "seed": 1,
+        "witnesses": 1,
+        "ticks": (1, 2),
+        "lots": (1, 2),
+        "gossiper": gb.sim.Gossiper,
+        "repair": False,
+        "cluster_type": type("Own", (gb.sim.Cluster,), {}),
+    }.items(),
+)
+def test_machine_warns_of_a_setting_that_is_assigned_too_late(name, value, shown_advice) -> None:
+    machine = ClusterMachine()
+    setattr(machine, name, value)
+    with warnings.catch_warnings(record=True, action="error") as shown:
+        machine.teardown()
+    (warning,) = shown
+    assert f"sets {name} after ClusterMachine.__init__" in str(warning.message)
+
+
+def test_machine_accepts_settings_that_are_early_or_unchanged() -> None:
+    class Early(ClusterMachine):
+        def __init__(self) -> None:
+            self.peer_count = 2
+            super().__init__()
+            self.ticks = (*self.ticks,)
+            self.genesis = make_genesis()
+
+    with warnings.catch_warnings(record=True, action="always") as shown:
+        Early().teardown()
+    assert shown == []
+
+
+def test_machine_applies_an_assigned_link_before_its_next_step() -> None:
+    machine = ClusterMachine()
+    machine.link = gb.Link(loss=1.0)
+    machine.play(strategies.Submit(0, (gb.LimitOrder("MARKET-0", "buy", price=100, quantity=1),)))
+    machine.play(strategies.RunFor(2_000))
+    assert [peer.entry_count for peer in machine.cluster.peers] == [1, 0, 0]
+
+
+@pytest.mark.long
+def test_machine_plays_on_a_cluster_that_initialize_assigns() -> None:
+    traded_sizes = set()
+
+    class AnySize(ClusterMachine):
+        @initialize(count=st.integers(4, 5))
+        def choose_size(self, count: int) -> None:
+            self.peer_count = count
+            self.cluster = gb.sim.Cluster(GENESIS, peers=count)
+
+        def must_hold(self) -> None:
+            if any(peer.alive and peer.replica.trade_count() for peer in self.cluster.peers):
+                traded_sizes.add(len(self.cluster.peers))
+
+    with warnings.catch_warnings(record=True, action="always") as shown:
+        run_state_machine_as_test(AnySize, settings=settings(short, phases=[Phase.generate]))
+    assert traded_sizes and traded_sizes <= {4, 5}
+    assert not [warning for warning in shown if "ignored" in str(warning.message)]
 
 
 @pytest.mark.long
