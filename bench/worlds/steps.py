@@ -92,12 +92,15 @@ class _Stories:
         ann, bob = await network.start(ANN, store), await network.start(BOB)
         await self._trade(ann, bob)
         await trio.sleep(CUTS_S)
-        async with ann.subscribe("TEA", history=False), self._measure("heal"):
+        async with ann.subscribe("TEA", history=False), self._measure_replay("heal", ann):
             await network.fetch(ann, bob)
         for _ in range(self._tries):
-            async with self._measure("late"):
+            async with self._measure_replay("late", ann):
                 await network.fetch(ann, laptops.pop())
-            async with ann.subscribe("TEA", history=False), self._measure("late_subscribed"):
+            async with (
+                ann.subscribe("TEA", history=False),
+                self._measure_replay("late_subscribed", ann),
+            ):
                 await network.fetch(ann, laptops.pop())
         async with self._measure("subscribe"), ann.subscribe("TEA"):
             pass
@@ -169,6 +172,16 @@ class _Stories:
             orders = [crossing_order(self._random) for _ in range(BATCH)]
             await authors[number % len(authors)].submit(orders)
             await trio.sleep(0.01)
+
+    @asynccontextmanager
+    async def _measure_replay(self, name: str, ann: gb.Peer) -> AsyncIterator[None]:
+        """Measure a deep replay, and fail if Ann has put it off, which would look fast."""
+        before = ann.replica.undone_count
+        async with self._measure(name):
+            yield
+            undone = ann.replica.undone_count - before
+            assert undone >= self._order_count // 4, f"{name}: only {undone} orders were replayed"
+            assert not ann.replica.has_pending_work, f"{name}: the replay has not ended"
 
     @asynccontextmanager
     async def _measure(self, name: str) -> AsyncIterator[None]:
