@@ -13,6 +13,7 @@ from bench.worlds import Measures, MissingFeature, percentile
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
 from gossipbook.experiments.worlds._flow import SYMBOL, random_order
+from gossipbook.experiments.worlds._uptimes import Uptimes
 from gossipbook.experiments.worlds._watching import Finality, Submit, Trades
 from gossipbook.randomness import SeededRandom
 
@@ -47,6 +48,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         cluster.call_at(2, lambda index=index: cluster.crash(index))
         cluster.call_at(3, lambda index=index: cluster.restart(index))
 
+    uptimes, began_us = Uptimes(cluster), cluster.now_us
     before_bytes = cluster.counters.message_bytes
     for _ in range(settings["placed_orders"]):
         guest, order = random.between(1, settings["guests"]), random_order(random, 5)
@@ -56,13 +58,14 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     cluster.run_until_converged()
 
     sent_bytes = cluster.counters.message_bytes - before_bytes
+    mean_peers = uptimes.mean_count(began_us)
     deadline_s = cluster.now + 30  # equal books need not be final yet
     while finality.measures()["not_final"] and cluster.now < deadline_s:
         cluster.run_for(0.5)
     measures = finality.measures() | trades.measures()
     return measures | {
         "final_p95_s": percentile(measures["final_s"], 95),
-        "order_bytes": sent_bytes / (len(submits) * len(cluster.peers)),
+        "order_bytes": sent_bytes / (len(submits) * mean_peers),
     }
 
 

@@ -53,7 +53,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         old_entry = Log(cat).write(EPOCH_MS, to_instructions(OLD_ORDER, GENESIS, cat.peer_id))
         _seed_store(folder, "ann", history)
         _seed_store(folder, "cat", iter([old_entry]))
-        return trio.run(_play, folder)
+        return trio.run(_play, folder, settings["orders"])
 
 
 def _seed_store(folder: Path, name: str, entries: Iterator[Entry]) -> None:
@@ -63,10 +63,10 @@ def _seed_store(folder: Path, name: str, entries: Iterator[Entry]) -> None:
             file.append(Write(chunk, clock_high_water=chunk[-1].hlc))
 
 
-async def _play(folder: Path) -> Measures:
+async def _play(folder: Path, order_count: int) -> Measures:
     measures: Measures = {}
     async with open_processes(folder, GENESIS) as processes:
-        story = _Story(processes)
+        story = _Story(processes, order_count)
         await story.open("ann", alone=True)
         stages = {
             "join": story.join,
@@ -88,8 +88,9 @@ async def _play(folder: Path) -> Measures:
 class _Story:
     """The running peers, and the stages, each of which returns its measures."""
 
-    def __init__(self, processes: PeerProcesses) -> None:
+    def __init__(self, processes: PeerProcesses, order_count: int) -> None:
         self._processes = processes
+        self._order_count = order_count  # so far; Ann's new orders can share entries
         self._peers: dict[str, PeerProcess] = {}
         self._bootstrap: list[str] = []
         self._last_state: Answer = {}
@@ -109,11 +110,12 @@ class _Story:
         await _call(self._peers["bob"], "catch_up", entries=before["entries"])
         traded = await ann.ask("stop_trading")
         assert not traded["failures"], traded["failures"]
+        self._order_count += len(traded["submits"])
         server, joiner = await self._equal_books()
         return {
             "join_cpu_s": joiner["cpu_s"],
             "serve_cpu_s": server["cpu_s"] - before["cpu_s"],
-            "join_matched_times": joiner["applied"] / joiner["entries"],
+            "join_matched_times": joiner["applied"] / self._order_count,
             "join_links_lost": joiner["links_lost"],
             "joined_mb": await _call(self._peers["bob"], "resident_mb"),
             "stored_mb": (self._processes.folder / "bob.db").stat().st_size / 1e6,
@@ -124,6 +126,7 @@ class _Story:
         await self._peers["bob"].wait()
         await self.open("bob")
         await self._peers["bob"].ask("submit", count=1, limit_s=LIMIT_S)
+        self._order_count += 1
         _, bob = await self._equal_books()
         memory_mb = await _call(self._peers["bob"], "resident_mb")
         return {"restart_cpu_s": bob["cpu_s"], "restarted_mb": memory_mb}
@@ -133,12 +136,13 @@ class _Story:
         ann_before, bob_before = await self._equal_books()
         await self.open("cat")
         await _call(self._peers["cat"], "catch_up", entries=ann_before["entries"] + 1)
+        self._order_count += 1
         ann, bob, cat = await self._equal_books()
         return {
             "return_cpu_s": cat["cpu_s"],
             "return_links_lost": cat["links_lost"],
             "late_cpu_s": bob["cpu_s"] - bob_before["cpu_s"],
-            "late_matched_times": (bob["applied"] - bob_before["applied"]) / bob["entries"],
+            "late_matched_times": (bob["applied"] - bob_before["applied"]) / self._order_count,
             "late_subscribed_cpu_s": ann["cpu_s"] - ann_before["cpu_s"],
             "late_subscribed_peak_mb": ann["peak_mb"],
         }

@@ -107,14 +107,13 @@ class Traffic:
         self._deadline_us: int | None = None
         self._is_known = True
         self._schedule_tick()
-        peers = len(self._cluster.peers)
-        passed_s = (self._cluster.now_us - self._began_us) / 1_000_000
+        self._mean_peers = self._uptimes.mean_count(self._began_us)
         self._of_load: Measures = {
             "orders": len(submits) * self._batch,
             "seals": self._seals() - self._seals_before,
-            "peer_bytes_per_s": self._in_load["sent"] / (peers * passed_s),
+            "peer_bytes_per_s": share(self._in_load["sent"], self._uptimes.total_s(self._began_us)),
         }
-        self._has_receivers = bool(submits) and peers > 1
+        self._has_receivers = bool(submits) and len(self._cluster.peers) > 1
 
     def wind_down(self) -> None:
         """Let the count end as soon as no further messages are expected."""
@@ -219,10 +218,9 @@ class Traffic:
         counted["upkeep"] -= later["upkeep"]
         counted["sent"] -= later["upkeep"]
         counted["messages"] -= later["upkeep_messages"]
-        peers, orders = len(self._cluster.peers), self._of_load["orders"]
         costs = {
             "messages": counted["messages"],
-            "order_bytes": share(counted["sent"], peers * orders),
+            "order_bytes": share(counted["sent"], self._mean_peers * self._of_load["orders"]),
         }
         if not self._has_receivers:
             return costs

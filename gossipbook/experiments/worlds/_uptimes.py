@@ -40,6 +40,16 @@ class Uptimes:
             peer: stop_us for peer, start_us, stop_us in self._ended if start_us <= at_us < stop_us
         }
 
+    def total_s(self, since_us: int) -> float:
+        """Return the sum of the times for which each peer has been up since ``since_us``."""
+        spans_us = [(start_us, self._cluster.now_us) for start_us in self._started_us.values()]
+        spans_us += [(start_us, stop_us) for _, start_us, stop_us in self._ended]
+        return float(sum(max(0, stop - max(start, since_us)) for start, stop in spans_us)) / 1e6
+
+    def mean_count(self, since_us: int) -> float:
+        """Return the mean number of peers that have been up since ``since_us``, which is past."""
+        return self.total_s(since_us) / (float(self._cluster.now_us - since_us) / 1e6)
+
     def _record(self, *_: Any, **__: Any) -> None:
         now_us = self._cluster.now_us
         for peer in self._cluster.peers:
