@@ -17,6 +17,7 @@ import trio
 
 from gossipbook.market_data.aggregate import Aggregate
 from gossipbook.peer.subscriptions import Subscription as TrioSubscription
+from gossipbook.peer.subscriptions import has_unread
 from gossipbook.replica.market import Update
 
 T = TypeVar("T")
@@ -79,8 +80,8 @@ class _Feed(Generic[T]):
             item: T | None = await anext(items)
             while item is not None:
                 self.fetched.append(_Fetched(item, items.final_position))
-                if isinstance(item, _Deferred):
-                    return  # its evaluation moves ``changes_at``, on which the next item depends
+                if isinstance(item, _Deferred) and not has_unread(items):
+                    return  # a change without an update depends on this evaluation's ``changes_at``
                 item = items.read_nowait()
 
     async def end(self, _: object = None) -> None:

@@ -28,6 +28,8 @@ from gossipbook.services.recent_trades import Recent, read_recent
 from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
 from gossipbook.services.web.market_summaries import MarketSummaries, status_fields
 
+BUFFER = 4_096
+"""The unread updates or events to keep. One step can cause an event for every market or link."""
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
 PEER_S = 1.0
@@ -78,7 +80,7 @@ class MarketSubject(Subject):
             self._publish(self.feed.snapshot(), True)
 
     async def _follow(self) -> None:
-        async with self._peer.subscribe(self._market, history=False, buffer=4_096) as updates:
+        async with self._peer.subscribe(self._market, history=False, buffer=BUFFER) as updates:
             recent = await self._read_recent()
             self.feed = feed = MarketFeed(self._peer, self._market, self._candle, recent)
             self.publish_snapshot()
@@ -110,7 +112,7 @@ class PeerSubject(Subject):
         deadline = self._next_poll()
         old_links, published = set(self._peer.peers()), describe(self._peer)
         self.publish_snapshot()
-        async with self._peer.events() as events:
+        async with self._peer.events(buffer=BUFFER) as events:
             while True:
                 with trio.move_on_at(deadline) as waiting:
                     async for event in events:
