@@ -46,13 +46,30 @@ def messages(records: list[logging.LogRecord]) -> list[str]:
 
 
 @virtual_time
+async def test_unsent_orders_in_a_store_advise_a_restart(lines: pytest.LogCaptureFixture) -> None:
+    async with linked_peers(1, stores=[gb.MemoryStore()]) as (alice,):
+        await alice.submit(limit())
+    assert "To send these commands, start this peer again with the same store" in lines.text
+
+
+@pytest.mark.parametrize("has_store", [True, False])
+def test_unfinished_handover_advises_a_restart_only_with_a_store(
+    lines: pytest.LogCaptureFixture, has_store: bool
+) -> None:
+    log = EventLog(ALICE)
+    log.has_store = has_store
+    log.unfinished_handover()
+    assert ("the same store" in lines.text) == has_store
+
+
+@virtual_time
 async def test_opening_and_closing_are_logged(lines: pytest.LogCaptureFixture) -> None:
     async with linked_peers(1) as (alice,):
         await alice.submit(limit())
     unsent = (
         f"{short(ALICE)} is closing, but no other peer has confirmed 1 order in ONE. Orders can "
-        "trade until their cancels arrive. To send these commands, start this peer again with the "
-        "same store"
+        "trade until their cancels arrive. This peer has no store, so whatever has not arrived is "
+        "lost. Next time, keep it open until it has a link, or give it a store (store=)"
     )
     assert messages(records_of(lines, "peer")) == [
         f"{short(ALICE)} is open on {GENESIS.name!r} at 0, with 0 entries of 0 authors",

@@ -1,0 +1,26 @@
+"""Warnings on stderr: their control characters, and how a program silences them."""
+
+import io
+import logging
+
+from support.unconfigured import program_with
+
+from gossipbook.peer.event_log import EventLog
+
+
+def warn(text, *, is_configured=False):
+    output = io.StringIO()
+    with program_with(output, [logging.StreamHandler(output)] if is_configured else []):
+        EventLog(bytes(32)).waiting(text, level=logging.WARNING)
+    return output.getvalue()
+
+
+def test_control_characters_are_escaped_on_stderr_and_in_the_log():
+    assert warn("bob\x1b[2J\u202e 5%s") == "gossipbook: bob\\x1b[2J\\u202e 5%s\n"
+    assert warn("two\nlines") == "gossipbook: two\\nlines\n"
+    assert warn("bob\x1b[2J\u202e 5%s", is_configured=True) == "bob\\x1b[2J\\u202e 5%s\n"
+
+
+def test_level_of_the_library_logger_silences_warnings(caplog):
+    with caplog.at_level(logging.ERROR, "gossipbook"):
+        assert warn("a notice") == ""
