@@ -8,8 +8,9 @@
     any call, or an unsealed command     the witnesses make no seals
     a call with a reason of its own      that reason (``Waits.explaining``)
     a submission                         the store or the witnesses are slow
+    nobody                               it has no link, and discovery may find its peers
 
-A call that merely awaits its time, such as the close of a market, has no cause.
+A call that merely awaits its time, such as a market's close or the next listing, has no cause.
 """
 
 import logging
@@ -27,7 +28,7 @@ from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
 from gossipbook.peer.peer import Peer
-from gossipbook.peer.waiting import NOTICE_S, Cause
+from gossipbook.peer.waiting import NOTICE_S, Call, Cause
 from gossipbook.peer_status import entries_ahead_and_behind
 from gossipbook.signing.head_check import MAX_ADDRESSES_IN_ERROR
 
@@ -65,28 +66,36 @@ class WaitCauses:
         self._protocol = peer.running
         self._progress = self._current_progress()
         self._progressed_s = -math.inf
-        self._oldest_token: int | None = None
+        self._oldest_submission: Call | None = None
 
     def find(self) -> Cause | None:
-        """Return why the calls wait, or None if none waits for anything unusual."""
-        driver, protocol = self._driver, self._protocol
-        if driver.closing:
+        """Return the cause to report if it lasts, or None if nothing is unusual."""
+        if self._driver.closing:
             return None
-        if not (driver.waits.call_count or driver.submissions):
-            is_stalled = protocol.consensus.is_stalled
-            if is_stalled and protocol.replica.first_unsealed(protocol.own_id) is not None:
-                return self._stall()
-            return None
-        if not protocol.caught_up and (download := self._download()):
-            return download
-        if driver.submissions and (obstacle := protocol.submit_obstacle()):
-            return self._cannot_sign(obstacle)
-        needs_links = driver.waits.call_count and not protocol.freshness.has_all_seals
-        if needs_links and not protocol.caught_up:
-            return self._behind()
+        return self._why_calls_wait() or self._lost_peers()
+
+    def _why_calls_wait(self) -> Cause | None:
+        protocol = self._protocol
+        wait, submission = self._driver.waits.oldest, self._driver.submissions.oldest
+        call = wait or submission
+        if call and not protocol.caught_up and (download := self._download()):
+            return download._replace(call=call)
+        if submission and (obstacle := protocol.submit_obstacle()):
+            return self._cannot_sign(obstacle)._replace(call=submission)
+        if wait and not (protocol.caught_up or protocol.freshness.has_all_seals):
+            return self._behind()._replace(call=wait)
         if protocol.consensus.is_stalled:
-            return self._stall()
-        return driver.waits.own_cause() or self._slow_submission()
+            if protocol.replica.first_unsealed(protocol.own_id) is not None:
+                return self._stall(has_waited=True)
+            if call:
+                has_waited = wait is not None and protocol.now_us - wait.began_us >= NOTICE_S * 1e6
+                return self._stall(has_waited=has_waited)._replace(call=call)
+        return self._driver.waits.own_cause() or self._slow_submission(submission)
+
+    def _lost_peers(self) -> Cause | None:
+        """A peer that only reads makes no call that could wait, but needs this advice too."""
+        is_alone_by_design = self._protocol.sole_witness.expects_no_links
+        return self._outage() if lan_advice(self._driver) and not is_alone_by_design else None
 
     def _download(self) -> Cause | None:
         protocol, now_s = self._protocol, trio.current_time()
@@ -126,7 +135,8 @@ class WaitCauses:
             return Cause("clock", str(skew), log_level=None)
         if stuck := inspection.second_history(self._peer):
             return Cause("second history", stuck)
-        return Cause("behind", inspection.missing_handovers(self._peer) or UNDELIVERED)
+        topic = "behind", protocol.freshness.as_of_us  # it may have caught up between two looks
+        return Cause(topic, inspection.missing_handovers(self._peer) or UNDELIVERED)
 
     def _outage(self) -> Cause:
         protocol = self._protocol
@@ -168,8 +178,10 @@ class WaitCauses:
     def _name_of(self, key: PeerId) -> str:
         return self._peer.all_names.get(key, short(key))
 
-    def _stall(self) -> Cause:
-        """Consensus has logged the stall, and has waited ten seconds before that."""
+    def _stall(self, *, has_waited: bool) -> Cause:
+        """Consensus has logged the stall, and has waited ten seconds before that. So an own
+        command, or a call that ``has_waited`` as long, is told at once.
+        """
         stall = self._protocol.consensus.witness_monitor.diagnose()
         seal = self._protocol.replica.sealed.number
         is_explained = stall.cause not in ("unknown", "behind", "slow")
@@ -179,16 +191,16 @@ class WaitCauses:
         return Cause(
             ("stall", seal) if self._protocol.is_linked else "outage",
             text,
-            patience_s=0 if is_explained else DIAGNOSIS_S,
+            patience_s=0 if is_explained and has_waited else DIAGNOSIS_S,
             log_level=None if advice is None else logging.WARNING,
         )
 
-    def _slow_submission(self) -> Cause | None:
+    def _slow_submission(self, oldest: Call | None) -> Cause | None:
         """Under load, some submission always waits. Only one that was there last time counts."""
-        token, before = self._driver.submissions.oldest_token, self._oldest_token
-        self._oldest_token = token
-        if token is None or token != before:
+        before, self._oldest_submission = self._oldest_submission, oldest
+        if oldest is None or oldest is not before:
             return None
         if self._protocol.own.in_flight is not None:
-            return Cause("slow store", SLOW_STORE)
-        return Cause("backlog", BACKLOG) if self._protocol.replica.has_witnesses else None
+            return Cause("slow store", SLOW_STORE, call=oldest)
+        has_witnesses = self._protocol.replica.has_witnesses
+        return Cause("backlog", BACKLOG, call=oldest) if has_witnesses else None

@@ -23,9 +23,14 @@ pytestmark = pytest.mark.trio
         ("127.0.0.1:7000", False, 0),
     ],
 )
-async def test_lan_is_advised_once_for_each_outage_in_which_a_call_waits(
-    autojump_clock, caplog, address, discovers, count
+@pytest.mark.parametrize("is_idle", [False, True])
+async def test_lan_is_advised_once_for_each_outage(
+    autojump_clock, caplog, address, discovers, count, is_idle
 ):
+    async def wait():
+        with trio.move_on_after(25):
+            await (trio.sleep_forever() if is_idle else peer.wait_until_caught_up())
+
     network = gb.MemoryNetwork()
     transport = network.transport()
     transport._is_simulated = False  # which would get no notices
@@ -34,16 +39,14 @@ async def test_lan_is_advised_once_for_each_outage_in_which_a_call_waits(
             peer.join(address)
             await trio.sleep(5)
             assert "--lan" not in caplog.text
-            with trio.move_on_after(25):
-                await peer.wait_until_caught_up()
+            await wait()
             assert caplog.text.count("--lan") == count
             async with gb.open_peer(GENESIS, keypair(2), transport=network.transport()) as other:
                 other.join(peer.address)
                 await trio.sleep(3)
                 assert inspection.lan_advice(peer) is None
             await trio.sleep(1)
-            with trio.move_on_after(25):
-                await peer.wait_until_caught_up()
+            await wait()
             assert caplog.text.count("--lan") == 2 * count
 
 

@@ -15,6 +15,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.commands.waiting import wait_at_most
+from gossipbook.peer.waiting import Cause
 
 pytestmark = pytest.mark.long
 
@@ -135,7 +136,6 @@ OBSTACLES = [
     ),
     (full_disk, ["submit", "place"], "free disk space"),
     (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
-    (no_obstacle, ["listed"], "to list JAM.*check the symbol"),
 ]
 TABLE = [
     pytest.param(obstacle, call, witnesses, text, id=f"{obstacle.__name__}-{call}-{len(witnesses)}")
@@ -170,7 +170,7 @@ async def test_waiting_call_names_its_obstacle_once(obstacle, call, witnesses, t
 
 
 @pytest.mark.parametrize("witnesses", [[], [BOB]])
-@pytest.mark.parametrize("obstacle", [row[0] for row in OBSTACLES])
+@pytest.mark.parametrize("obstacle", [no_obstacle, *(row[0] for row in OBSTACLES)])
 @virtual_time
 async def test_peer_at_which_nothing_waits_is_silent(obstacle, witnesses):
     async with open_town(witnesses) as town:
@@ -189,6 +189,113 @@ async def test_busy_peer_and_one_that_awaits_a_close_are_silent():
                 await ann.submit(ORDER)
             nursery.cancel_scope.cancel()
         assert not town.lines
+
+
+@virtual_time
+async def test_wait_for_the_next_listing_is_silent():
+    async with open_town([BOB]) as town:
+        ann = await no_obstacle(town)
+        with trio.move_on_after(40):
+            await ann.wait_until_listed("JAM")
+        assert not town.lines
+
+
+async def repeat(call, *arguments):
+    while True:
+        await call(*arguments)
+
+
+@pytest.mark.parametrize("task_count", [1, 5])
+@virtual_time
+async def test_short_waits_do_not_add_up_even_if_they_overlap_beside_a_long_one(task_count):
+    async def wait_briefly():
+        with ann._driver.waits.explaining(lambda: Cause("topic", "a notice")):
+            await trio.sleep(7)
+
+    async with open_town([BOB]) as town:
+        ann = await no_obstacle(town)
+        nursery = await town.enter_async_context(trio.open_nursery())
+        nursery.start_soon(ann.wait_until_closed, "TEA")
+        for _ in range(task_count):
+            nursery.start_soon(repeat, wait_briefly)
+            await trio.sleep(1.3)
+        await trio.sleep(60)
+        assert not town.lines
+        nursery.cancel_scope.cancel()
+
+
+@virtual_time
+async def test_peers_that_converge_after_each_order_are_silent():
+    async with open_town(link=gb.Link(latency=0.2)) as town:
+        ann = await no_obstacle(town)
+        with trio.move_on_after(40):
+            while True:
+                await ann.submit(ORDER)
+                await gb.wait_until_equal([ann, town.bob])
+        assert not town.lines
+
+
+@pytest.mark.parametrize("awaits_close", [False, True])
+@virtual_time
+async def test_peer_that_catches_up_after_each_pause_is_silent(awaits_close):
+    async with open_town([BOB], link=gb.Link(latency=0.1)) as town:
+        ann = await no_obstacle(town)
+        nursery = await town.enter_async_context(trio.open_nursery())
+        ann.running.expect_pauses(True)
+        if awaits_close:
+            nursery.start_soon(ann.wait_until_closed, "TEA")
+        for _ in range(20):
+            trio.lowlevel.current_clock().jump(3)  # a blocking call
+            assert not ann.caught_up
+            await ann.wait_until_caught_up()
+        assert not town.lines
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "call"),
+    [(wrong_address, "caught up"), (lost_link, "place"), (full_disk, "submit")],
+)
+@virtual_time
+async def test_call_that_times_out_and_is_repeated_names_its_obstacle_once(obstacle, call):
+    async def attempt(peer):
+        with trio.move_on_after(2.3):
+            await CALLS[call](peer)
+
+    async with open_town([BOB]) as town:
+        line = await notice_of(town, repeat, attempt, await obstacle(town))
+    assert re.search("Check the addresses|free disk space", line)
+
+
+@virtual_time
+async def test_calls_that_are_served_do_not_hide_one_that_waits():
+    async def wait_and_trade():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ann.wait_until_caught_up)
+            while True:
+                await ann.submit(ORDER)
+                await trio.sleep(0.5)
+
+    async with open_town() as town:
+        ann = await lost_link(town)
+        assert "waits for a link" in await notice_of(town, wait_and_trade)
+
+
+@pytest.mark.parametrize("is_configured", [False, True])
+@virtual_time
+async def test_notice_escapes_the_control_characters_of_an_address(is_configured):
+    log = io.StringIO()
+    async with open_town(handlers=[logging.StreamHandler(log)] if is_configured else []) as town:
+        odd = "b\x9b2J\u202e\nob"
+        ann, transport = await town.start(ANN, "ann", alone=True), town.network.transport(odd)
+        options = {"bootstrap": ["ann"], "clock": lambda: EPOCH_S + trio.current_time()}
+        async with gb.open_peer(town.genesis, key(3), transport=transport, **options):
+            await trio.sleep(2)
+        await trio.sleep(1)
+        with trio.move_on_after(15):
+            await ann.wait_until_caught_up()
+        lines = town.lines + log.getvalue().splitlines()
+    assert lines and all(line.isprintable() and r"b\x9b2J\u202e\nob" in line for line in lines)
 
 
 @virtual_time
