@@ -204,3 +204,24 @@ def test_asyncio_readers_keep_up_with_lists_in_a_row():
             )
 
     asyncio.run(main())
+
+
+def test_asyncio_aggregate_fetches_its_whole_backlog_in_one_call():
+    """A call to trio's thread for each update could not keep up with a busy market."""
+
+    async def main():
+        genesis, prices = genesis_of(1), []
+        async with (
+            aio.open_peer(genesis, keypair(1)) as peer,
+            peer.subscribe("M0", aggregate=Depth(), buffer=8) as changes,
+        ):
+            for first_price in 1, 9:
+                for price in range(first_price, first_price + 8):
+                    await peer.submit(bids(genesis, price))
+                    await peer.root()
+                prices += (await anext(changes)).bids
+            while len(prices) < 16:
+                prices += (await anext(changes)).bids
+        assert prices == [*range(1, 17)]
+
+    asyncio.run(main())
