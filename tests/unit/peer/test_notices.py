@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from itertools import product
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import get_args
 
 import pytest
@@ -141,10 +142,13 @@ def test_page_keeps_a_name_with_dots_and_leaves_out_every_remedy():
 
 
 def page_standings(peers):
-    program = (Path(gb.__file__).parent / "services/web/page/standing.js").read_text()
+    program = 'import { describeStanding } from "./standing.js";'
     program += f"console.log(JSON.stringify({json.dumps(peers)}.map(describeStanding)))"
     command = ["node", "--input-type=module", "--eval", program]
-    return json.loads(subprocess.check_output(command, timeout=60))
+    with TemporaryDirectory() as folder:
+        shutil.copytree(Path(gb.__file__).parent / "services/web/page", folder, dirs_exist_ok=True)
+        Path(folder, "package.json").write_text('{"type": "module"}')
+        return json.loads(subprocess.check_output(command, cwd=folder, timeout=60))
 
 
 @virtual_time

@@ -279,9 +279,7 @@ async def test_refusing_address_is_reported_only_once_until_it_accepts_a_link() 
             "a refusal is also delivered to late subscribers"
         )
         assert first.address == "b"
-        assert all(
-            genesis.network_id.hex()[:16] in first.reason for genesis in (GENESIS, elsewhere)
-        )
+        assert f"another genesis. Ours is {GENESIS.name!r} of" in first.reason
 
 
 async def test_link_to_a_non_member_is_refused_in_both_directions() -> None:
