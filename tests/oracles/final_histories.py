@@ -11,6 +11,8 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Any
 
+from oracles.repairs import is_intact
+
 from gossipbook.book.events import Trade
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster
@@ -22,8 +24,8 @@ APPENDER = 0
 class FinalReads:
     """A ``Cluster.on_step`` hook that periodically reads all final trades at a random correct peer.
 
-    It skips peers with corrupted memory or pruned trades. With ``final=False`` it reads tentative
-    trades too.
+    It skips peers whose memory is still corrupt, or that have pruned trades. With ``final=False``
+    it reads tentative trades too.
     """
 
     def __init__(self, seed: int, *, every_s: float = 0.1, final: bool = True) -> None:
@@ -39,7 +41,7 @@ class FinalReads:
         if cluster.now_us < self._next_us:
             return
         self._next_us = cluster.now_us + self._random.between(1, 2 * self._every_us)
-        intact = [peer.index for peer in cluster.correct_peers if not peer.corrupted]
+        intact = [peer.index for peer in cluster.correct_peers if is_intact(peer)]
         if intact:
             self.read(cluster, self._random.choice(intact))
 

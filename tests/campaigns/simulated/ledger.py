@@ -21,6 +21,7 @@ from oracles.exemptions import (
     LOST_POSITIONS,
 )
 from oracles.judge import judge
+from oracles.repairs import is_intact
 from reference.replay import Replay
 from reference.revisions import LARGEST, POLICIES
 from support.late_activation import RollingUpgrade
@@ -149,7 +150,7 @@ class LedgerScenario(ChangingScenario):
 
     def _read_ledger(self, peer: SimulatedPeer) -> None:
         symbol = self.random.choice(peer.genesis.markets).symbol
-        if not peer.corrupted:
+        if is_intact(peer):
             with suppress(gb.HistoryForgotten):
                 self.pages.append((symbol, peer.ledger(symbol)))
 

@@ -13,6 +13,7 @@ from gossipbook.log.entry import encode_run, sign_entry
 from gossipbook.sim.adversaries import _forged_block
 from gossipbook.sim.checkers import (
     OwnWordsFirst,
+    SealsAgree,
     check_all,
     check_books,
     check_bounds,
@@ -52,6 +53,40 @@ def test_checkers_detect_memory_corruption(cluster: gb.sim.Cluster, what: str) -
     assert cluster.corrupt(1, "ONE", what)
     assert_fails(check_equal, cluster, "(trades in|books of|commands in) ONE of peers 0 and 1")
     assert_fails(check_replay, cluster, "peer 1")
+
+
+def test_seals_agree_excuses_corrupt_books() -> None:
+    cluster = cluster_of(3, seed=4, witnesses=1)
+    cluster.on_step(SealsAgree())
+    trade(cluster, 30, at=[0, 1, 2])
+    assert cluster.corrupt(1, "ONE", "trades")
+    trade(cluster, 30, at=[0, 1, 2])
+    cluster.run_until_converged(30)
+
+
+@pytest.mark.long
+def test_seals_agree_detects_a_second_seal_at_a_repaired_peer() -> None:
+    cluster = gb.sim.Cluster(gb.Genesis("club", [gb.Market("TEA")]), peers=3, witnesses=1, seed=1)
+    cluster.on_step(SealsAgree())
+    cluster.run_for(2)
+    cluster.submit(1, gb.LimitOrder("TEA", "sell", price=10, quantity=5))
+    cluster.run_for(2)
+    assert cluster.corrupt(0, "TEA")
+    cluster.run_for(30)
+    cluster.crash(2)
+    cluster.submit(1, gb.LimitOrder("TEA", "buy", price=10, quantity=1))
+    cluster.run_for(2)
+
+    # The sole witness loses its store, and hears only from the peer that lacks its last seal.
+    cluster.crash(0)
+    cluster.partition({1})
+    cluster.restart(2)
+    cluster.restart(0, "lost", rejoin=True)
+    cluster.run_for(45)
+    cluster.crash(2)
+    cluster.submit_nowait(0, gb.LimitOrder("TEA", "buy", price=10, quantity=2))
+    with pytest.raises(AssertionError, match="peer 0 has another seal"):
+        cluster.run_for(5)
 
 
 def test_check_receipts_detects_a_missing_entry(cluster: gb.sim.Cluster) -> None:
