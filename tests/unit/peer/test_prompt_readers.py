@@ -10,6 +10,7 @@ from datetime import timedelta
 
 import pytest
 import trio
+import trio.testing
 from support.trio_peers import keypair, linked_peers
 from support.virtual_time import real_time
 
@@ -225,3 +226,16 @@ def test_asyncio_aggregate_fetches_its_whole_backlog_in_one_call():
         assert prices == [*range(1, 17)]
 
     asyncio.run(main())
+
+
+def test_slow_reader_with_a_backlog_yields_and_keeps_its_timeout():
+    clock, read = trio.testing.MockClock(), []
+
+    async def read_slowly():
+        with trio.move_on_after(0.1):
+            async for item in Subscription(1, range(10_000)):
+                read.append(item)
+                clock.jump(0.005)
+
+    trio.run(read_slowly, clock=clock)
+    assert 20 <= len(read) <= 25
