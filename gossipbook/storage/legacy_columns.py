@@ -1,21 +1,24 @@
 """Serves a user's store whose ``votes_from`` is too narrow for a recovery mark.
 
 Release 0.13 described that field as a seal number, so a store may keep it in 32 bits. A mark is
-near ``2**62`` (``replica/recovery_mark.py``). If a store refuses a write with a mark, and takes the
-same write without it, the peer recovers unmarked. The refusal may have had another cause, so each
-later write offers the mark again. A store that has held one mark gets all of them.
+near ``2**62`` (``replica/recovery_mark.py``). If a store refuses a mark, and takes a write without
+it, the peer recovers unmarked. The refusal may have had another cause, so each later write offers
+the mark again. A store that has held one mark gets all of them.
 """
 
 import logging
 from collections.abc import Sequence
 
-from gossipbook.errors import WriteUndecided
+from gossipbook.errors import WriteRolledBack, WriteUndecided
 from gossipbook.genesis import Genesis
 from gossipbook.log.entry import Entry
-from gossipbook.replica.recovery_mark import RecoveryMark, is_marked_lost
+from gossipbook.replica.recovery_mark import JUST_LOST, RecoveryMark, is_marked_lost
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.storage.interface import OpenStore
 from gossipbook.util.visible_warnings import print_if_unconfigured
+
+TRIES = 2
+"""One failure may have passed, like a lock."""
 
 TOO_NARROW = (
     "the store has refused votes_from={value} ({error}), so it does not record that it was lost. "
@@ -47,17 +50,35 @@ class MarksIfPossible:
     async def write(self, write: Write) -> None:
         if self._refused and not write.votes_from:
             write = write._replace(votes_from=self._refused)
-        if self._holds_marks or RecoveryMark.decode(write.votes_from) is None:
-            await self._write(write)
-            return
+        if not self._holds_marks and RecoveryMark.decode(write.votes_from) is not None:
+            error = await self._try_mark()
+            if error is not None:
+                await self._write_unmarked(write, error)
+                return
+        await self._write(write)
+
+    async def _try_mark(self) -> Exception | None:
+        """Write a mark alone, so that a failure leaves nothing else in doubt. Return the error."""
+        failure: Exception | None = None
+        for _ in range(TRIES):
+            try:
+                await self._store.write(Write(votes_from=JUST_LOST.encode()))
+            except WriteUndecided as error:
+                failure = error
+                await self._end_doubt()
+            except Exception as error:  # a database driver has its own errors
+                failure = error
+            else:
+                self._holds_marks = True
+                return None
+        return failure
+
+    async def _end_doubt(self) -> None:
+        """Make the call that must follow WriteUndecided. The caller's own write has not begun."""
         try:
-            await self._write(write)
-        except WriteUndecided:
-            raise
-        except Exception as error:  # a database driver has its own errors
-            await self._write_unmarked(write, error)
-        else:
-            self._holds_marks = True
+            await self._store.was_written(())
+        except WriteUndecided as error:
+            raise WriteRolledBack(str(error)) from error
 
     async def _write(self, write: Write) -> None:
         await self._store.write(write)

@@ -44,7 +44,7 @@ class Database:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("error", [gb.WriteRolledBack, OverflowError])
+@pytest.mark.parametrize("error", [gb.WriteRolledBack, gb.WriteUndecided, OverflowError])
 @virtual_time
 async def test_narrow_store_recovers_with_one_warning(error, caplog):
     shop, store = Shop(), Database(32, error)
@@ -71,8 +71,9 @@ async def test_wide_store_is_marked_without_a_warning(caplog):
 async def test_mark_that_a_passing_failure_has_refused_comes_with_the_next_write():
     store = Database(64)
     marks = MarksIfPossible(store, OPEN)
-    store.failures = [gb.WriteRolledBack("busy")]
+    store.failures = [gb.WriteRolledBack("busy")] * 2
     await marks.write(LOST)
+    assert store.kept.votes_from == NEVER
     await marks.write(ADDRESS)
     assert is_marked_lost(store.kept.votes_from)
 
@@ -88,12 +89,21 @@ async def test_store_that_has_held_a_mark_is_never_written_without_the_next():
     assert not store.kept.peers
 
 
-@pytest.mark.parametrize("failures", [[gb.WriteUndecided("?")], [gb.WriteRolledBack("full")] * 2])
+@pytest.mark.parametrize("error", [gb.WriteUndecided, gb.WriteRolledBack])
 @virtual_time
-async def test_failure_of_the_disk_is_passed_on(failures, caplog):
+async def test_one_failure_of_a_wide_store_costs_no_mark_and_no_warning(error, caplog):
     store = Database(64)
-    store.failures = list(failures)
-    with pytest.raises(type(failures[0])):
+    store.failures = [error("locked")]
+    await MarksIfPossible(store, OPEN).write(LOST)
+    assert is_marked_lost(store.kept.votes_from) and not caplog.text
+
+
+@pytest.mark.parametrize("error", [gb.WriteUndecided, gb.WriteRolledBack])
+@virtual_time
+async def test_failure_of_the_disk_is_passed_on(error, caplog):
+    store = Database(64)
+    store.failures = [error("full")] * 9
+    with pytest.raises(error):
         await MarksIfPossible(store, OPEN).write(LOST)
     assert store.kept.votes_from == NEVER and not caplog.text
 
