@@ -15,6 +15,10 @@ from gossipbook.experiments.worlds._settings import RunSettings
 THERE = {"regions": [0, 1], "latency_ms": [90, 90]}
 ONE_WAY = {"s": 0, "do": "split", "one_way": True}
 BACK = {"regions": [1, 0], "latency_ms": [30, 30]}
+RULED = {"regions": 2, "between": [THERE]}
+RING = {"peers": 4, "topology": "ring", "degree": 2}
+AROUND = [THERE | {"regions": [region, (region + 1) % 4]} for region in range(4)]
+LATENCY = {"link.latency_ms": [20, 80]}
 
 
 def settings_of(**changes):
@@ -60,6 +64,10 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"regions": 2}, "regions has no effect"),
         ({"regions": 2, "between": [THERE, THERE]}, "only the last applies"),
         ({"regions": 2, "between": [THERE], "apart_ms": 5}, "between replaces apart_ms"),
+        (RULED | RING | {"regions": 4, "apart_ms": 5, "between": AROUND}, "replaces apart_ms"),
+        (RULED | LATENCY, "between replaces link.latency_ms"),
+        (RULED | LATENCY | RING, "between replaces link.latency_ms"),
+        (RULED | {"link.loss": 0.1, "between": [THERE | {"loss": 0}]}, "replaces link.loss"),
         ({"regions": 3, "between": [THERE | {"regions": [0, 2]}]}, "region 2 starts without"),
         ({"at": [{"s": 0, "do": "churn"}]}, "churn has crashed no peer"),
         ({"watch": ["finality"]}, "set witnesses"),
@@ -84,6 +92,17 @@ def test_run_warns_once(changes, text):
     simulated.run(settings, 1)
     (warning,) = settings.warnings
     assert text in warning
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "changes",
+    [{}, {"link.loss": 0.1}, LATENCY | {"peers": 3}, LATENCY | {"at": [{"s": 0, "do": "join"}]}],
+)
+def test_rule_that_replaces_no_given_setting_on_every_link_gets_no_warning(changes):
+    settings = settings_of(**RULED, **changes)
+    simulated.run(settings, 1)
+    assert not settings.warnings
 
 
 @pytest.mark.long
