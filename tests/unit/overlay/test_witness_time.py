@@ -1,0 +1,195 @@
+"""Several witnesses keep one time, which no single liar or relay moves."""
+
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.overlay.link import ClockOffset
+from gossipbook.overlay.pings import OFFER_PONGS, Pings, Pong
+from gossipbook.overlay.witness_time import Estimate, agreed_offset_us
+from gossipbook.services import health
+
+S = 1_000_000
+BID = gb.LimitOrder("TEA", "buy", price=10, quantity=1)
+
+
+def measured(offset_s, round_trip_s=0):
+    clock = ClockOffset()
+    if offset_s is not None:
+        clock.add(round_trip_us=round(round_trip_s * S), offset_us=round(offset_s * S))
+    return clock
+
+
+def agreed_s(offers_s, *, quorum, estimate_s=0, members_s=(), is_witness=True, round_trip_s=0):
+    """Return the time of a peer whose witnesses' machines have the clocks that they offer."""
+    links = [
+        SimpleNamespace(peer_id=key, clock=measured(offer_s), offer=measured(offer_s, round_trip_s))
+        for key, offer_s in enumerate(offers_s)
+    ]
+    offset_us = agreed_offset_us(
+        Estimate(estimate_s * S),
+        witness_links=links,
+        clocks_us={key: seconds * S for key, seconds in enumerate([*offers_s, *members_s])},
+        quorum=quorum,
+        is_witness=is_witness,
+    )
+    return None if offset_us is None else offset_us / S
+
+
+@pytest.mark.parametrize(
+    ("offers_s", "terms", "expected_s"),
+    [
+        pytest.param([5, 9], {"quorum": 2}, 5, id="the median of three"),
+        pytest.param([-5, -9], {"quorum": 2}, -5, id="also if it is earlier"),
+        pytest.param([-5, 5, 9], {"quorum": 3}, 5, id="the later of two middle ones"),
+        pytest.param([5], {"quorum": 2}, 5, id="a pair alone keeps the later"),
+        pytest.param([-5], {"quorum": 2}, 0, id="and never the earlier"),
+        pytest.param([50], {"quorum": 2, "members_s": [3]}, 3, id="one link passes no other"),
+        pytest.param([-9], {"quorum": 3, "is_witness": False}, 0, id="missing offers are ours"),
+        pytest.param([-9, -9], {"quorum": 3, "is_witness": False}, -9, id="most of a quorum"),
+        pytest.param([61, 70], {"quorum": 2}, None, id="out of reach"),
+        pytest.param([5, 5], {"quorum": 2, "round_trip_s": 4}, 3, id="a slow link weakens"),
+    ],
+)
+def test_time_is_the_median_of_the_offers(offers_s, terms, expected_s):
+    assert agreed_s(offers_s, **terms) == expected_s
+
+
+@given(
+    honest_s=st.lists(st.integers(-29, 29), max_size=5),
+    members_s=st.lists(st.integers(-29, 29), max_size=3),
+    estimate_s=st.integers(-29, 29),
+    lie_s=st.integers(-100, 100),
+    quorum=st.integers(2, 5),
+    is_witness=st.booleans(),
+)
+def test_one_liar_stays_within_the_honest_clocks(
+    honest_s, members_s, estimate_s, lie_s, quorum, is_witness
+):
+    others_s = [*honest_s, *members_s] or [0]
+    members_s = members_s if honest_s else others_s
+    terms = {"estimate_s": estimate_s, "members_s": members_s, "is_witness": is_witness}
+    time_s = agreed_s([lie_s, *honest_s], quorum=quorum, **terms)
+    if time_s is not None:
+        assert min(estimate_s, *others_s) <= time_s <= max(0, estimate_s, *others_s)
+
+
+def market(clocks_s, witnesses, quorum="two-thirds", **options):
+    """Return a cluster whose clocks are off by these amounts. The first peers are the witnesses."""
+    keys = [keypair(number + 1) for number in range(len(clocks_s))]
+    ids = [key.peer_id for key in keys]
+    genesis = gb.Genesis("time", [gb.Market("TEA")], ids, witnesses=ids[:witnesses], quorum=quorum)
+    link = gb.Link(latency=(0.02, 0.02))
+    cluster = gb.sim.Cluster(genesis, peers=len(keys), keypairs=keys, link=link, **options)
+    for index, offset_s in enumerate(clocks_s):
+        cluster.set_clock_offset(index, offset_s)
+    cluster.run_for(8)
+    return cluster
+
+
+def becomes_final(cluster, index, *, within_s):
+    receipt = cluster.submit(index, BID)
+    cluster.run_for(within_s)
+    return cluster.peers[index].is_final(receipt)
+
+
+def errors_s(cluster):
+    true_ms = (cluster.epoch_us + cluster.now_us) / 1e3
+    return [(peer.running.present_ms - true_ms) / 1e3 for peer in cluster.peers if peer.alive]
+
+
+@pytest.mark.parametrize(
+    ("clocks_s", "options"),
+    [
+        pytest.param([0, 5], {}, id="two witnesses alone"),
+        pytest.param(
+            [0, 5, 5, 0, 0],
+            {"topology": [(0, 1), (0, 2), (0, 3), (0, 4), (1, 2)]},
+            id="different neighbours",
+        ),
+    ],
+)
+def test_witnesses_with_different_estimates_finalize_at_once(clocks_s, options):
+    cluster = market(clocks_s, 2, **options)
+    assert all(becomes_final(cluster, index, within_s=2) for index in (0, 1))
+
+
+def test_time_does_not_step_back_when_fast_members_leave():
+    cluster = market([0, 0, 20, 20, 20], 3)
+    assert becomes_final(cluster, 0, within_s=1)
+    cluster.leave(3)
+    cluster.leave(4)
+    cluster.run_for(1)
+    assert becomes_final(cluster, 0, within_s=5)
+
+
+@pytest.mark.long
+def test_time_that_seals_prove_returns_to_clocks_that_were_set_right():
+    cluster = market([30] * 5, 4)
+    for peer in cluster.peers:
+        cluster.submit(4, BID)
+        peer.clock_offset_us -= 30 * S  # as NTP does, unannounced
+        cluster.run_for(10)
+    for _ in range(2):
+        cluster.submit_nowait(0, BID)
+        cluster.run_for(60)
+    assert max(errors_s(cluster)) < 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("clocks_s", "witnesses", "quorum", "topology"),
+    [
+        pytest.param(
+            [4.6, -7.4, -2.3, -2.0, 7.8],
+            2,
+            "two-thirds",
+            [(0, 1), (0, 3), (0, 4), (1, 2), (2, 3)],
+            id="the later offer is past all other clocks of a witness",
+        ),
+        pytest.param(
+            [0, 50, -8, -8, -8, 80, 80, 80],
+            2,
+            "two-thirds",
+            [(0, 1), (0, 2), (0, 3), (0, 4), (1, 5), (1, 6), (1, 7)],
+            id="the estimates are over 60 s apart",
+        ),
+    ],
+)
+def test_stall_that_remains_names_a_clock(clocks_s, witnesses, quorum, topology):
+    cluster = market(clocks_s, witnesses, quorum, topology=topology)
+    cluster.submit(1, BID)
+    assert not becomes_final(cluster, 0, within_s=30)
+    assert all("clock" in health.problems(peer)["finality"] for peer in cluster.peers[:2])
+
+
+def test_offer_that_is_held_back_moves_no_time():
+    """A relay can delay a second pong, so that it seems to offer an earlier time."""
+    cluster = market([0, 0, 0], 3)
+    peer = cluster.peers[0].running
+    pings, outbox = peer._peering.pings, peer._outbox
+    for link in peer.links:
+        link.trips.answered_sent_us = outbox.now_us - 6 * S
+        link.offer = ClockOffset()
+        pings._exchanges[link].offer_token = 1
+    for link in peer.links:
+        pings.on_pong(link, Pong(1, outbox.now.wall_us - 6 * S))
+    assert abs(errors_s(cluster)[0]) < 0.1
+
+
+def test_witness_that_has_ceased_to_offer_is_presumed_to_agree():
+    cluster = market([0, 5], 2)
+    (link,) = cluster.peers[0].running.links
+    assert link.offer.offset_us is not None
+    with patch.object(Pings, "answer", answer_as_0_14):
+        cluster.run_for(10 * (OFFER_PONGS + 1))
+    assert link.offer.offset_us is None
+
+
+def answer_as_0_14(pings, link, ping):
+    pings._outbox.send(link.id, pings._pong(link, ping.token))
