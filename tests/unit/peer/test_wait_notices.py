@@ -3,14 +3,13 @@
 import io
 import logging
 import re
-from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import pairwise
 
 import pytest
 import trio
 from support.protocol_driver import key
 from support.shop import ANN, BOB, ORDER
-from support.unconfigured import program_with
+from support.town import EPOCH_S, open_town
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -18,42 +17,6 @@ from gossipbook.cli.prompt.commands.waiting import wait_at_most
 from gossipbook.peer.waiting import Cause
 
 pytestmark = pytest.mark.long
-
-EPOCH_S = 1_800_000_000
-
-
-class Town(AsyncExitStack):
-    """Bob runs. Only the peer that ``start_ann`` opens gives notices."""
-
-    def __init__(self, witnesses, link=None):
-        super().__init__()
-        keys = [key(number).peer_id for number in witnesses]
-        self.genesis = gb.Genesis("town", [gb.Market("TEA")], witnesses=keys)
-        self.network = gb.MemoryNetwork(seed=1, link=link or gb.Link(latency=0.01))
-        self.stderr = io.StringIO()
-
-    async def start(self, number, address, *contacts, skew_s=0, **options):
-        transport = self.network.transport(address)
-        transport._is_simulated = address != "ann"
-        options |= {"transport": transport, "bootstrap": contacts, "seed": 1}
-        options["clock"] = lambda: EPOCH_S + skew_s + trio.current_time()
-        return await self.enter_async_context(gb.open_peer(self.genesis, key(number), **options))
-
-    async def start_ann(self, contact="bob", **options):
-        return await self.start(ANN, "ann", contact, **options)
-
-    @property
-    def lines(self):
-        return self.stderr.getvalue().splitlines()
-
-
-@asynccontextmanager
-async def open_town(witnesses=(), *, handlers=(), link=None):
-    async with Town(witnesses, link) as town:
-        town.enter_context(program_with(town.stderr, handlers))
-        town.bob = await town.start(BOB, "bob", alone=True)
-        await town.bob.submit(ORDER)
-        yield town
 
 
 async def wrong_address(town):
