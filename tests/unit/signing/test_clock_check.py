@@ -19,7 +19,7 @@ def test_clock_far_ahead_of_network_median_fails_submit_with_clock_error() -> No
     batch, refused = harness.own.take_batch(NOW)
     ((token, error),) = refused
     assert batch is None and token == 1 and isinstance(error, ClockError)
-    assert "295000 ms ahead" in str(error)  # never dated before the network's start
+    assert "clock is 300.0 s ahead" in str(error)
     assert harness.own.queued_count == 0 and harness.own.in_flight is None
 
 
