@@ -9,6 +9,7 @@ Modules, in reading order::
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
     saying why they wait        wait_notices.py, wait_causes.py
+    saying why books differ     difference_notices.py, clock_faults.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
                                 continuation_notices.py
     private addresses           address_advice.py

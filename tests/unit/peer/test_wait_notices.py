@@ -100,6 +100,7 @@ OBSTACLES = [
     (full_disk, ["submit", "place"], "free disk space"),
     (hanging_disk, ["submit", "place"], "has not returned; check the disk"),
 ]
+UNRELATED_TO_BOOKS = [row[0] for row in OBSTACLES if row[0] not in (slow_clock, slow_clock_of_two)]
 TABLE = [
     pytest.param(obstacle, call, witnesses, text, id=f"{obstacle.__name__}-{call}-{len(witnesses)}")
     for obstacle, calls, text in OBSTACLES
@@ -133,7 +134,7 @@ async def test_waiting_call_names_its_obstacle_once(obstacle, call, witnesses, t
 
 
 @pytest.mark.parametrize("witnesses", [[], [BOB]])
-@pytest.mark.parametrize("obstacle", [no_obstacle, *(row[0] for row in OBSTACLES)])
+@pytest.mark.parametrize("obstacle", [no_obstacle, *UNRELATED_TO_BOOKS])
 @virtual_time
 async def test_peer_at_which_nothing_waits_is_silent(obstacle, witnesses):
     async with open_town(witnesses) as town:

@@ -11,7 +11,7 @@ from gossipbook.peer.event_log import EventLog
 def warn(text, *, is_configured=False):
     output = io.StringIO()
     with program_with(output, [logging.StreamHandler(output)] if is_configured else []):
-        EventLog(bytes(32)).waiting(text, level=logging.WARNING)
+        EventLog(bytes(32)).notice(text, level=logging.WARNING)
     return output.getvalue()
 
 
