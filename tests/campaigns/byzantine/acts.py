@@ -347,6 +347,34 @@ class Mistime(Brief):
 
 
 @dataclass(frozen=True, repr=False)
+class Misoffer(Brief):
+    """The liar, one of several witnesses, reports its true clock in each pong, and offers a false
+    time in a second one. A split offer has the opposite error for every other peer, and a repeated
+    one has each error in turn. A leading offer replaces the pong, so that a peer with no other
+    link follows it.
+    """
+
+    at: str = "start"
+    by_s: float = 55
+    how: Literal["steady", "split", "withheld", "delayed", "repeated", "leading"] = "steady"
+
+    def begin(self, cluster):
+        cluster.liar.false_offer = self
+        return 0
+
+    def errors_s(self, recipient, random):
+        """Return the offers that follow one pong, as pairs of a delay and an error."""
+        return {
+            "steady": [(0, self.by_s)],
+            "leading": [(0, self.by_s)],
+            "split": [(0, -self.by_s if recipient % 2 else self.by_s)],
+            "withheld": [],
+            "delayed": [(random.uniform(0.05, 3), self.by_s)],
+            "repeated": [(0, self.by_s), (0, -self.by_s), (0.3, self.by_s)],
+        }[self.how]
+
+
+@dataclass(frozen=True, repr=False)
 class Lure(Brief):
     """The liar gossips many dead addresses, which only an open network accepts. The trader's links
     then keep pausing, so that it searches among them.
@@ -397,8 +425,9 @@ class Squat(Brief):
 
 
 LIES = get_args(Misstate.__annotations__["lie"])
+FALSE_OFFERS = get_args(Misoffer.__annotations__["how"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Usurp, Misgovern, StepClock, Mistime, Lure, Squat)
+ACTS += (Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat)
 
 
 def _publish(cluster, entries, runs_of):

@@ -79,6 +79,8 @@ class World(Brief):
     """The rules of level 2 that the witnesses then use, if the network has that level."""
     clock_step_s: float = 0
     """A step of the trader's clock, in the step "trade"."""
+    witness_clocks_s: tuple[float, ...] = ()
+    """The errors of the clocks of the honest witnesses 0 to 2."""
     has_guests: bool = False
     """Whether the genesis lists only the host, who admits all others as plain members."""
     host_clock_s: float = 0

@@ -10,8 +10,10 @@ from campaigns.byzantine.rewriter import Rewriter
 
 from gossipbook.log.entry import sign_entry
 from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.pings import Pong
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 
+OFFER_BIT = ping_token(Capability.CORRECTED_CLOCK, 0, mesh=0)
 TRICKLE_GAP_S = 15
 """Just below the longest time for which a peer waits for the next part of a download."""
 
@@ -26,6 +28,8 @@ class Liar:
         self.false_time = None
         self.has_mistimed = False
         """The act ``Mistime``, once it has begun."""
+        self.false_offer = None
+        """The act ``Misoffer``, once it has begun."""
         self.false_address = None
         """The address that it advertises, once the act ``Squat`` has begun."""
         self._random = Random(seed)
@@ -35,6 +39,7 @@ class Liar:
         self._malformed = set()  # the rules that have sent a malformed frame
         self._rewritten_by = {}  # the rules, by frame
         self._trickle_until_s = {}  # by link
+        self._answered = {}  # the token of the latest pong, by recipient
         # A message without fields needs no example.
         self._overheard = {
             kind.__name__: encode_message(kind()) for kind in NUMBERS if not kind._fields
@@ -67,8 +72,22 @@ class Liar:
         error_us = round(self.false_time.by_s * 1e6)
         if self.false_time.denies_sleep:
             error_us -= slept_us
-        token = pong.token | ping_token(Capability.CORRECTED_CLOCK, 0, mesh=0)
+        token = pong.token | OFFER_BIT
         return encode_message(pong._replace(token=token, wall_us=pong.wall_us + error_us))
+
+    def misoffer(self, frame, *, recipient, wall_us):
+        """Follow a pong with the false offers. Return pairs of a delay in seconds and a frame."""
+        if self.false_offer is None or name_of(frame) != "Pong":
+            return [(0, frame)]
+        token = decode_message(frame, max_size=len(frame)).token & ~OFFER_BIT
+        if self._answered.get(recipient) == token:  # the true offer
+            return []
+        self._answered[recipient] = token
+        self.has_mistimed = True
+        pongs = [] if self.false_offer.how == "leading" else [(0, Pong(token, wall_us))]
+        for delay_s, error_s in self.false_offer.errors_s(recipient, self._random):
+            pongs.append((delay_s, Pong(token | OFFER_BIT, wall_us + round(error_s * 1e6))))
+        return [(delay_s, encode_message(pong)) for delay_s, pong in pongs]
 
     def replace_frame(self, frame, *, recipient, link, now_s):
         """Return what to send instead of a frame, as pairs of a delay in seconds and a frame."""
