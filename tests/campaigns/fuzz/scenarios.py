@@ -24,6 +24,8 @@ _OUTDATED_PING = (25, 3, 126)  # the kinds about links, the last of them, and it
 _SLOW_DOWN_PING = (25, 3, 64)
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
+# The count and the offset of second pongs. After another reply, both are read as idle steps.
+_TWO_LATER_OFFERS, _NO_OFFER = 2 << 6 | 5 << 3, 2 << 3 | 1
 _SECOND, _MANY = 7, 7
 _HIGHEST, _ZERO = 4, (0, 0)  # numbers
 
@@ -58,6 +60,7 @@ def scenarios() -> Iterator[bytes]:
     yield void_by_our_own_entry()
     yield recheck_behind_a_write()
     yield false_request_to_slow_down()
+    yield offers_that_cease()
 
 
 # -------------------------------------------------------------------- scenarios
@@ -251,6 +254,19 @@ def false_request_to_slow_down() -> bytes:
             *[step("wait", _SECOND)] * 12,
         ]
     )
+
+
+def offers_that_cease() -> bytes:
+    """Return a script in which a member that is no witness offers a later time, twice for each
+    ping. Its further pongs have no offer.
+    """
+
+    def pongs(how: int) -> bytes:
+        pinged = step("send_message", _PING, _HIGHEST, _HIGHEST) + step("wait", _SECOND)
+        return pinged + b"".join(step("answer", age, how) for age in (2, 1, 0))
+
+    start = opening(Kind.ATTACKER | Kind.MEMBERS_ONLY)
+    return start + pongs(_TWO_LATER_OFFERS) * 2 + pongs(_NO_OFFER) * 6
 
 
 def openings() -> Iterator[bytes]:

@@ -32,6 +32,7 @@ from gossipbook.framework.interface import Learn
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
+from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message, News, encode_message
 from gossipbook.sim.checkers import check_books, check_replay
@@ -74,6 +75,7 @@ TIGHT = GossipConfig(
 DELAYS_US = (0, 1, 1_000, 5_000, 20_000, 100_000, 500_000, 1_000_000, 2_500_000, 6_000_000)
 FLOODS = (6, 6, 6, 450)
 OFFSETS_US = (0, 0, 0, 200_000, -200_000, 3_000_000, -3_000_000, 3_600_000_000)
+OFFER_BIT = ping_token(Capability.CORRECTED_CLOCK, 0)
 
 
 class Kind(IntFlag):
@@ -338,8 +340,7 @@ class Script:
         replica = self.harness.other(self.side).protocol.replica
         match request:
             case messages.Ping(token):
-                wall_us = self.harness.epoch_us + self.harness.now_us
-                return [messages.Pong(token, max(0, wall_us + self.draws.choice(OFFSETS_US)))]
+                return self._pongs(token)
             case messages.GetIds(author, seqs):
                 log = self._some_log(author)
                 ids = [(seq, log[seq].id) for seq in seqs if seq < len(log)]
@@ -353,6 +354,17 @@ class Script:
                 data = b"" if block is None else block.data
                 return [Block(id, self.draws.choice([data, b"", data + b"!"]))]
         return []
+
+    def _pongs(self, token: int) -> list[Message]:
+        """Return a pong, and up to three second pongs with an offer. One byte decides all of that:
+        a further draw would change the meaning of recorded scripts.
+        """
+        rest, clock = divmod(self.draws.below(256), len(OFFSETS_US))
+        offer_count, offer = divmod(rest, len(OFFSETS_US))
+        wall_us = self.harness.epoch_us + self.harness.now_us
+        first = messages.Pong(token, wall_us + OFFSETS_US[clock])
+        second = messages.Pong(token | OFFER_BIT, wall_us + OFFSETS_US[offer])
+        return [first, *[second] * offer_count]
 
     def _some_log(self, author: PeerId) -> list[Entry]:
         if author in self.pool.logs:
