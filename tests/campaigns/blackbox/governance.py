@@ -34,6 +34,9 @@ CLOCK_SPREAD = timedelta(seconds=0.25)
 """More than the asymmetry of any link, and less than any drawn step of a clock."""
 ACCEPTING_S = 8
 """The time in which a sole witness accepts a jump of her clock, and her time passes two hops."""
+AGREEING_S = 2 * ACCEPTING_S
+"""The same for several witnesses, which then exchange their new estimates."""
+WITNESS_ERRORS_S = (-7, -3, 3, 6, 12)
 
 
 class Outage(NamedTuple):
@@ -63,6 +66,8 @@ class Governance(NamedTuple):
     """A lasting step of the last peer's clock, after the schedule's faults."""
     witness_step_s: float = 0
     """The same for a sole witness that cannot be dialled, and so has one link."""
+    witness_clocks_s: tuple[float, ...] = ()
+    """The lasting errors of the clocks of several witnesses, after the scenes."""
 
 
 @st.composite
@@ -82,7 +87,7 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
     has_rules = levels[1] == 2
     scenes = random.sample(SCENES, random.choice((0, 1, 2, 2))) if has_rules else ["late_answer"]
     has_one_link = schedule.witnesses == 1 and 0 not in (schedule.dialable or (0,))
-    return Governance(
+    plan = Governance(
         levels,
         laggard,
         outage=outage if levels == (1, 2) and random.random() < 0.7 else None,
@@ -93,6 +98,10 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
         clock_step_s=random.choice((0, -1, 0.5, 1.5)),
         witness_step_s=random.choice((-20, -3, 3, 20)) if has_one_link else 0,
     )
+    if schedule.witnesses == 1 or random.random() < 0.6:
+        return plan
+    errors_s = random.sample(WITNESS_ERRORS_S, schedule.witnesses)
+    return plan._replace(witness_clocks_s=tuple(errors_s))
 
 
 def _wiped_witnesses(schedule: testing.Schedule) -> list[int]:
@@ -139,6 +148,10 @@ class GoverningPlayer(Player):
         if plan.demotes:
             await self._complete_demotion()
         await self._await_level(plan.levels[1])
+        if plan.witness_clocks_s:
+            for index, error_s in enumerate(plan.witness_clocks_s):
+                cluster.set_clock_offset(index, error_s)
+            await trio.sleep(AGREEING_S)
         self._counts["runs from level {} to {}".format(*plan.levels)] += 1
         history.trading_ends_s = history.elapsed_s() + TRADING_AFTER_SCENES_S
 
@@ -223,10 +236,11 @@ class GoverningPlayer(Player):
 
 def check_clocks(plan: Governance, peers: list[gb.Peer], counts: Counter[str]) -> None:
     """Check that the peers have corrected the step of a clock."""
-    if plan.clock_step_s or plan.witness_step_s:
+    if plan.clock_step_s or plan.witness_step_s or plan.witness_clocks_s:
         times = [peer.now() for peer in peers]
         require(max(times) - min(times) < CLOCK_SPREAD, "a wrong clock is corrected", f"{times}")
         links = [link for peer in peers for link in peer.running._peering.links.values()]
         counts["clock steps"] += 1
         counts["clock steps at a witness with one link"] += bool(plan.witness_step_s)
+        counts["clock steps at several witnesses"] += bool(plan.witness_clocks_s)
         counts["clock steps in a star"] += any(link.has(Capability.ONE_LINK) for link in links)

@@ -25,7 +25,14 @@ from campaigns.blackbox.checks import Checker
 from campaigns.blackbox.closes import watch_closes
 from campaigns.blackbox.endings import Endings
 from campaigns.blackbox.floods import play_floods
-from campaigns.blackbox.governance import Governance, GoverningPlayer, check_clocks, governances
+from campaigns.blackbox.governance import (
+    ACCEPTING_S,
+    WITNESS_ERRORS_S,
+    Governance,
+    GoverningPlayer,
+    check_clocks,
+    governances,
+)
 from campaigns.blackbox.guests import GuestCluster
 from campaigns.blackbox.history import History
 from campaigns.blackbox.pauses import play_pauses
@@ -108,6 +115,10 @@ SLOW_REPLAY_US = 500
 """The estimated cost of a step, with which a short replay causes the pause of a long one."""
 
 LONG_NETWORKS = ((3, 0, None), (4, 0, None), (3, 0, [0]), (4, 4, None), (3, 1, None))
+
+SKEWED_NETWORKS = ((4, 4, None), (5, 4, None), (3, 2, None), (4, 2, [0]), (5, 4, [4]))
+SKEWED_FAULTS = tuple(kind for kind in testing.FAULT_KINDS if kind != "clock")
+"""A peer has one clock, so a second offset would replace the first."""
 
 AUTOPILOT_NETWORKS = ((2, 1, None), (3, 1, None), (4, 3, None), (5, 4, None), (4, 1, [0, 1]))
 AUTOPILOT_FAULTS = tuple(
@@ -257,6 +268,21 @@ def long_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=LONG_NETWORKS) -
     return case._replace(schedule=replace(schedule, steps=tuple(steps)), has_long_history=True)
 
 
+@st.composite
+def skewed_cases(draw) -> Case:
+    """Draw a case whose faults strike while the clocks of several witnesses are seconds apart."""
+    case = draw(cases(SKEWED_FAULTS, networks=SKEWED_NETWORKS))
+    random, schedule = Random(repr(case)), case.schedule
+    errors_s = random.sample(WITNESS_ERRORS_S, schedule.witnesses)
+    steps = [testing.Begin(testing.ClockOffset(*error)) for error in enumerate(errors_s)]
+    steps.append(testing.RunFor(ACCEPTING_S * 1_000))
+    for step in schedule.steps:
+        is_end = isinstance(step, testing.End)
+        steps.append(testing.End(step.number + len(errors_s)) if is_end else step)
+    steps += map(testing.End, range(len(errors_s)))
+    return case._replace(schedule=replace(schedule, steps=tuple(steps)))
+
+
 def autopilot_cases() -> st.SearchStrategy[Case]:
     drawn = cases(AUTOPILOT_FAULTS, networks=AUTOPILOT_NETWORKS)
     return drawn.map(lambda case: case._replace(has_autopilot=True))
@@ -328,7 +354,8 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     """Check ``size`` cases, of which two fifths play rounds, a sixth have long histories, an eighth
     each have the autopilot or a bot that keeps pausing, and a few have a runaway bot. A third of
-    the others have one witness and her guests. ``check_case(Case(...))`` reproduces one that fails.
+    the others have one witness and her guests. A further tenth has witnesses with skewed clocks.
+    ``check_case(Case(...))`` reproduces one that fails.
     """
     faults = testing.FAULT_KINDS
     round_count, pause_count, flood_count = 2 * size // 5, size // 8, size // 25
@@ -342,12 +369,19 @@ def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
         counts += play_long_cases(seed, size=long_count, shrink=shrink)
     if autopilot_count:
         counts += play_autopilot_cases(seed, size=autopilot_count, shrink=shrink)
+    if skewed_count := size // 10:
+        counts += play_skewed_cases(seed, size=skewed_count, shrink=shrink)
     counts += play_pauses(seed, size=pause_count)
     return counts + play_floods(seed, size=flood_count)
 
 
 def play_long_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
     drawn = long_cases(testing.FAULT_KINDS).map(_sometimes_over_tcp)
+    return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+def play_skewed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    drawn = skewed_cases().map(_sometimes_over_tcp)
     return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
