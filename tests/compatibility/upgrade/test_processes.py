@@ -66,6 +66,32 @@ async def test_rolling_upgrade_from_0_14_keeps_trading_and_the_whole_ledger(
     check_stores_at_level_2(club)
 
 
+@real_time
+async def test_witnesses_with_shifted_clocks_finalize_beside_one_of_0_14(
+    previous: Path, tmp_path: Path
+) -> None:
+    """Two of the four running witnesses are 6 s fast, so their medians are 5 s from the others'.
+    The quorum needs all four, and the one of 0.14 keeps its own median, which is the later one.
+    """
+    async with open_club(tmp_path, orders_per_s=2.0) as club:
+        await club.until_healthy()
+        *_, fast, old, absent = club.machines
+        for machine in absent, old, fast:
+            await machine.stop()
+        club.stop_trading(absent)
+        old.software = previous
+        for machine in fast, old:
+            machine.set_clock(6.0)
+            await club.start(machine)
+        assert (await old.command("--version")).endswith(" 0.14.0")
+        for machine in club.running:
+            await until_more_trades(club, machine)
+        links = (await old.ask("peers"))["peers"]
+        assert sorted(round(link["clock_offset_s"]) for link in links) == [-6, -6, 0]
+        await club.finish()
+    check_no_bans(tmp_path)
+
+
 def test_each_version_admits_a_guest_of_the_other_and_resumes_its_folders(
     previous: Path, refused: Path, level: int, tmp_path: Path
 ) -> None:
