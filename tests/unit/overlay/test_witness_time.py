@@ -193,3 +193,20 @@ def test_witness_that_has_ceased_to_offer_is_presumed_to_agree():
 
 def answer_as_0_14(pings, link, ping):
     pings._outbox.send(link.id, pings._pong(link, ping.token))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_outvoted_witness_moves_nobody_when_it_restarts(seed):
+    cluster = market([0, 40, 40, 0, 0], 2, seed=seed)
+    cluster.leave(1)
+    cluster.run_for(1)
+    cluster.restart(1)
+    for _ in range(400):
+        cluster.run_for(0.02)
+        assert abs(errors_s(cluster)[0]) < 1
+
+
+def test_witness_that_is_too_far_off_to_be_corrected_offers_nothing():
+    cluster = market([0, 100, 100, 0, 0], 2)
+    assert abs(errors_s(cluster)[0]) < 1
