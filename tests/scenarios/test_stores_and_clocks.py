@@ -4,6 +4,7 @@ import pytest
 from oracles.judge import judge
 from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
+from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
@@ -335,3 +336,26 @@ def test_seal_with_a_wrong_parent_is_ignored() -> None:
     cluster.send_raw(0, link, encode_message(message))
     cluster.run_for(1)
     assert log.sealed_length and victim.replica.sealed.id == before
+
+
+@pytest.mark.long
+def test_state_sync_keeps_an_order_that_a_fast_clock_has_dated(witnesses: int) -> None:
+    seats = max(witnesses, 1)  # without any, there is no state sync
+    keys = [keypair(number + 1) for number in range(5)]
+    ids = [key.peer_id for key in keys]
+    genesis = gb.Genesis("t", [gb.Market("TEA")], ids, witnesses=ids[:seats], checkpoint_every=12)
+    cluster = gb.sim.Cluster(genesis, peers=5, keypairs=keys)
+    cluster.run_for(2)
+    cluster.partition([4])
+    cluster.run_for(15)
+    for _ in range(8):
+        cluster.submit(0, [gb.MarketOrder("TEA", "buy", quantity=1)] * 12)
+        cluster.run_for(0.3)
+    cluster.set_clock_offset(4, 30)
+    cluster.submit(4, gb.LimitOrder("TEA", "buy", price=10, quantity=1))
+    cluster.set_clock_offset(4, 0)
+    cluster.heal()
+    for _ in range(100):
+        cluster.run_for(0.2)
+        assert len(cluster.peers[4].orders()) == 1
+    assert cluster.peers[4].replica.checkpoints[0].number > 0, "it has installed a checkpoint"
