@@ -48,6 +48,7 @@ def agreed_s(offers_s, *, quorum, estimate_s=0, members_s=(), is_witness=True, r
         pytest.param([-5, -9], {"quorum": 2}, -5, id="also if it is earlier"),
         pytest.param([-5, 5, 9], {"quorum": 3}, 5, id="the later of two middle ones"),
         pytest.param([5], {"quorum": 2}, 5, id="a pair alone keeps the later"),
+        pytest.param([5], {"quorum": 2, "is_witness": False}, 0, id="a member does not"),
         pytest.param([-5], {"quorum": 2}, 0, id="and never the earlier"),
         pytest.param([50], {"quorum": 2, "members_s": [3]}, 3, id="one link passes no other"),
         pytest.param([-9], {"quorum": 3, "is_witness": False}, 0, id="missing offers are ours"),
@@ -210,3 +211,24 @@ def test_outvoted_witness_moves_nobody_when_it_restarts(seed):
 def test_witness_that_is_too_far_off_to_be_corrected_offers_nothing():
     cluster = market([0, 100, 100, 0, 0], 2)
     assert abs(errors_s(cluster)[0]) < 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("clocks_s", [[0, 40, 0], [0, 40, 40, 0, 0]], ids=["three", "five"])
+def test_right_clocks_are_not_refused_after_following_a_fast_witness(clocks_s, seed):
+    """While the right witness restarts, the fast one leads. Its return takes the time back."""
+    cluster, calls = market(clocks_s, 2, seed=seed), []
+
+    def trade(seconds):
+        for _ in range(seconds):
+            running = [peer.index for peer in cluster.peers if peer.alive]
+            calls.extend((index, cluster.submit_nowait(index, BID)) for index in running)
+            cluster.run_for(1)
+
+    cluster.leave(0)
+    trade(3)
+    cluster.restart(0)
+    trade(6)
+    cluster.run_for(70)
+    assert all(call.receipts for index, call in calls if clocks_s[index] == 0)
