@@ -46,8 +46,9 @@ def record_writes(cluster, monkeypatch):
     return writes
 
 
-@pytest.mark.parametrize("skew_s", [1.5, 2, 30, 100])
+@pytest.mark.parametrize("skew_s", [1.6, 2, 30, 100])
 def test_trade_carries_over_if_its_peer_is_killed_as_it_shows_it(skew_s):
+    """With less skew, the entry trades within the 200 ms for which received ones are batched."""
     cluster = skewed_pair(skew_s)
     buy_tea(cluster)
     cluster.run_for(max(0, skew_s - 2))
