@@ -40,7 +40,7 @@ FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 INDENTED = re.compile(r"(?<=\n\n)(?:    .*\n+)+")
 PROMPT = re.compile(r"[A-Z-]*> ")
 
-OTHER_CODE = {"async", "await", "journalctl", "kill", "mkdir", "pgrep", "pytest", "ss"}
+OTHER_CODE = {"async", "await", "chmod", "journalctl", "kill", "mkdir", "pgrep", "pytest", "ss"}
 OTHER_CODE |= {"systemctl", "taskkill", "timedatectl", "ulimit"}
 OTHER_CODE |= {"GET", "no", "peer"}  # HTTP, and the output `no links` and `peer N: `
 """The first words of inline phrases that are not our commands. Any other phrase must parse."""
@@ -197,7 +197,8 @@ def parse(line: str) -> None:
             parse("> " + " ".join(words[2:]))
     elif line.startswith("make "):
         for target in words_of(line)[1:]:
-            assert f"\n{target}:" in (ROOT / "Makefile").read_text()
+            is_variable = "=" in target
+            assert is_variable or f"\n{target}:" in (ROOT / "Makefile").read_text()
     elif line.startswith("--"):
         assert line.split()[0] in all_options() | OTHER_OPTIONS
 
