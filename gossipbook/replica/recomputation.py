@@ -76,6 +76,6 @@ class Recomputation:
         second = self._second
         second.checkpointer.prune_before(second.checkpoints[-1])
         for market in second.genesis.markets:
-            second.market(market.symbol).prune(second.sealed.number)
+            second.queries.market_history(market.symbol).prune(second.sealed.number)
         for block in list(second.unwritten):
             second.unwritten.remove(block.id)

@@ -61,7 +61,7 @@ class FinalReads:
             ]
             for market in cluster.genesis.markets
         }
-        if any(peer.replica.market(symbol).retained.pruned_count for symbol in lists):
+        if any(peer.replica.history(symbol).retained.pruned_count for symbol in lists):
             return
         self._write(process, cluster.now_us, "invoke", [["r", name, None] for name in lists])
         self._write(process, cluster.now_us, "ok", [["r", *item] for item in lists.items()])

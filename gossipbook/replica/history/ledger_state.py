@@ -6,8 +6,8 @@ from gossipbook.genesis import Genesis
 from gossipbook.ledger.query import Origin, Snapshot
 from gossipbook.ledger.tree import LedgerBlock, Reference, Segment, append
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpointed_history import CheckpointedHistory
 from gossipbook.replica.extension import MarketLedger
-from gossipbook.replica.market import MarketReplica
 
 
 class LedgerState:
@@ -26,11 +26,12 @@ class LedgerState:
         new_market_count = len(genesis.markets) - len(ledgers)
         self._ledgers = list(ledgers) + [MarketLedger()] * new_market_count
 
-    def snapshot(self, market: MarketReplica, anchors: Sequence[Reference]) -> Snapshot:
+    def snapshot(self, history: CheckpointedHistory, anchors: Sequence[Reference]) -> Snapshot:
         """Return one market's ledger, with its final trades since the checkpoint."""
+        market = history.live
         is_listed = market.index < len(self._ledgers)
         ledger = self._ledgers[market.index] if is_listed else MarketLedger()
-        return Snapshot(market.symbol, self.origin, *ledger, market.segments(), anchors)
+        return Snapshot(market.symbol, self.origin, *ledger, history.segments(), anchors)
 
     def appended(
         self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int

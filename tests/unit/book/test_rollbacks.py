@@ -11,7 +11,7 @@ from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacem
 from gossipbook.book.rollbacks import EXPLANATIONS, Reason, find_reasons
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.genesis import Funds, Market, time_at
-from gossipbook.replica.market import _events
+from gossipbook.replica.market import events_of as emitted_events
 
 ANN, BEN, CAT, DAN = (bytes([number]) * 32 for number in range(1, 5))
 MARKET = Market("TEA", funds=Funds(10, 100), opens=time_at(1_000), closes=time_at(9_000))
@@ -126,4 +126,4 @@ def events_of(commands):
     engine = MatchingEngine(MARKET)
     for command in commands:
         engine.apply(*command)
-    return _events(engine, 0)
+    return emitted_events(engine, 0)

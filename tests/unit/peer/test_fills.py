@@ -58,7 +58,7 @@ async def test_fills_can_be_filtered_by_count_cursor_and_finality() -> None:
 async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> None:
     async with linked_peers(1, genesis=network_of(20)) as (peer,):
         made = 0
-        while not peer.replica.market("ONE")._retired:
+        while not peer.replica.history("ONE")._retired:
             made += 1
             await peer.submit([limit("sell", 10, made), limit("buy", 10, made)])
             await trio.sleep(0.5)
@@ -69,7 +69,7 @@ async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> N
         assert lots(peer.fills("ONE", 5)) == expected[-5:]
         assert lots(peer.fills("ONE", since=2)) == expected[2:]
         assert lots(peer.fills("ONE", since=before)) == [99, 99]
-        while not peer.replica.market("ONE").retained.pruned_count:
+        while not peer.replica.history("ONE").retained.pruned_count:
             await peer.submit(limit("sell", 20))
             await trio.sleep(0.5)
         with pytest.raises(gb.HistoryForgotten, match="omit since="):
@@ -120,12 +120,12 @@ async def test_own_trades_omit_those_of_others_and_count_a_self_trade_once() -> 
 async def test_own_trades_span_checkpoints_and_end_where_history_is_pruned() -> None:
     async with linked_peers(2, genesis=network_of(20)) as (alice, bob):
         made = 0
-        while not alice.replica.market("ONE").retained.pruned_count:
+        while not alice.replica.history("ONE").retained.pruned_count:
             made += 1
             await sell(alice, bob, made)
             await sell(bob, bob, 99)
             await trio.sleep(0.5)
-        assert alice.replica.market("ONE")._retired
+        assert alice.replica.history("ONE")._retired
         expected = [quantity for quantity in lots(alice.trades("ONE")) if quantity != 99]
         assert 1 < len(expected) < made
         assert lots(alice.trades("ONE", own=True)) == expected

@@ -99,10 +99,10 @@ async def test_resuming_an_aggregate_from_pruned_history_raises_history_forgotte
             async with bob.subscribe("ONE", aggregate=candles, final=True) as changes:
                 await anext(changes)
                 since = changes.final_position
-        while alice.replica.market("ONE").retained.pruned_count < 2:
+        while alice.replica.history("ONE").retained.pruned_count < 2:
             await alice.place([limit("sell"), limit("buy")])
         async with opening(network, tmp_path) as bob:
-            assert bob.replica.market("ONE").retained.pruned_count == 0
+            assert bob.replica.history("ONE").retained.pruned_count == 0
             with pytest.raises(gb.HistoryForgotten, match="start over"):
                 async with bob.subscribe("ONE", aggregate=candles, final=True, since=since):
                     pass
@@ -127,7 +127,7 @@ def opening(network: gb.MemoryNetwork, folder: Path) -> AbstractAsyncContextMana
 @pytest.mark.long
 async def test_resuming_from_a_pruned_cursor_raises_history_forgotten() -> None:
     async with linked_peers(1, genesis=SEALED) as (peer,):
-        while not peer.replica.market("ONE").retained.pruned_count:
+        while not peer.replica.history("ONE").retained.pruned_count:
             await peer.wait_until_final(await peer.submit(limit()))
         with pytest.raises(gb.HistoryForgotten, match="start over"):
             async with peer.subscribe("ONE", since=1):

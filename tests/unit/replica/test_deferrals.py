@@ -55,7 +55,7 @@ def test_books_and_updates_equal_a_replay_of_prefixes(writes):
         prefixes = [author.entries[: lengths[author.author]] for author in authors]
         model = replayed(entry for prefix in prefixes for entry in prefix)
         assert replica.book_root() == model.book_root()
-        assert events == set(model.market("AAA").history().events)
+        assert events == set(model.history("AAA").as_update().events)
     add(replica, at_once=True)
     assert replica.book_root() == replayed(replica.merged_entries()).book_root()
 
@@ -99,7 +99,7 @@ def test_final_read_changes_no_outcome_while_a_seal_awaits_its_replay():
     add(replica, entry)
     root, heads = replica.book_root(), [SealedLog(entry.author, 1, entry.id)]
     replica.seal(Seal.make(genesis.network_id, 1, replica.sealed.id, LATER_MS, heads, []))
-    replica.market("AAA").final_book()
+    replica.history("AAA").final_book()
     assert replica.book_root() == root
     assert add(replica) == [] and replica.book_root() != root
 

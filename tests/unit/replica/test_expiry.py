@@ -119,7 +119,7 @@ class Scenario:
         """Compare the final reads, and the expiries that a subscriber has received, with the
         reference model.
         """
-        replica, market = self.replica, self.replica.market("TEA")
+        replica, history = self.replica, self.replica.history("TEA")
         entries = [entry for author in self.authors for entry in author.entries]
         final_ms, until_ms = (
             replica.sealed.not_before_ms,
@@ -129,12 +129,12 @@ class Scenario:
             naive_replay(self.genesis, entries, until_ms=time_ms, seals=self.seals)["TEA"]
             for time_ms in (0, until_ms)
         ]
-        assert market.final_book().root == final.root()
+        assert history.final_book().root == final.root()
         for key in KEYS:
-            assert market.available(key, final=True) == final.available(key, final_ms)
-            assert market.available(key, final=False) == latest.available(key, self.now_ms)
+            assert history.available(key, final=True) == final.available(key, final_ms)
+            assert history.available(key, final=False) == latest.available(key, self.now_ms)
         for order in final.resting:
-            status = market.final_status_of(order.key)
+            status = history.final_status_of(order.key)
             is_expired = 0 < order.expires_ms <= final_ms
             assert status.remaining == (0 if is_expired else order.remaining)
 
@@ -145,7 +145,7 @@ class Scenario:
             received = received - {*update.undone} | {*update.events}
         assert sorted(expiries(received)) == expired_by(latest, self.now_ms)
         received_final = [event for update in self.updates for event in update.final]
-        if market.is_all_final:
+        if history.live.is_all_final:
             assert sorted(expiries(received_final)) == expired_by(final, final_ms)
 
 
@@ -230,7 +230,7 @@ def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -
         replica.add(entries, local_ms=now_ms)
         replica.apply_pending(now_us=0, local_ms=now_ms, at_once=True)
         replica.expire_orders(local_ms=now_ms)
-        status = replica.market("TEA").status_of((maker.author, 0, 0))
+        status = replica.history("TEA").status_of((maker.author, 0, 0))
         assert (status.reason, status.filled, status.final) == ("expired", 0, True)
     assert replica.trade_count() == 1
 
@@ -263,11 +263,11 @@ def test_final_expiry_releases_final_funds_behind_a_tentative_order() -> None:
         local_ms=now_ms,
     )
     updates_at(replica, now_ms)
-    market = replica.market("TEA")
-    assert market.available(maker.author, final=True).quantity == 10**6 - 4
+    history = replica.history("TEA")
+    assert history.available(maker.author, final=True).quantity == 10**6 - 4
     replica.seal(Seal.make(replica.genesis.network_id, 2, replica.sealed.id, now_ms, []))
     updates_at(replica, now_ms)
-    assert market.available(maker.author, final=True).quantity == 10**6
+    assert history.available(maker.author, final=True).quantity == 10**6
 
 
 def test_late_partial_fill_corrects_the_quantity_of_an_emitted_expiry() -> None:
@@ -313,5 +313,5 @@ def test_backdated_extension_does_not_reopen_an_order_whose_expiry_is_final() ->
     )
     replica.add([maker.write(extension, hlc=START_MS + 1_500 << 16)], local_ms=now_ms)
     updates_at(replica, now_ms)
-    orders = replica.market("TEA").open_orders(maker.author)
+    orders = replica.history("TEA").open_orders(maker.author)
     assert [order.order_id.index for order in orders] == [1]

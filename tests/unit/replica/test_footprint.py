@@ -33,7 +33,7 @@ def test_estimate_holds_for_single_orders_batches_and_many_keys(keys, entries, b
             replica.add(signed_log(number, entries, batch), local_ms=now_ms)
         replica.apply_pending(now_us=0, local_ms=now_ms)
         replica.frontier.tree().root()
-        replica.market(GENESIS.markets[0].symbol).status_of((bytes(32), 0, 0))  # builds the index
+        replica.history(GENESIS.markets[0].symbol).status_of((bytes(32), 0, 0))  # builds the index
         allocated_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

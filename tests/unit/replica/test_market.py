@@ -100,9 +100,9 @@ def test_repair_reuses_no_expiry_of_the_corrupt_engine():
     desk = Desk()
     desk.write(desk.ann, 0, EXPIRING)
     market = desk.replica.market("TEA")
-    object.__setattr__(market.history().events[-1], "quantity", 7)
+    object.__setattr__(desk.replica.history("TEA").as_update().events[-1], "quantity", 7)
     market.rebuild(watched=True)
-    assert market.history().events[-1].quantity == 2
+    assert desk.replica.history("TEA").as_update().events[-1].quantity == 2
 
 
 @pytest.mark.long
@@ -112,11 +112,11 @@ def test_kept_expiries_equal_a_fresh_read_across_rollbacks_checkpoints_listings_
     finish, seen = MarketReplica._finish, set()
 
     def checked(market, *arguments, reason=None, **options):
-        had_expiries = bool(market._expired)
+        had_expiries = bool(market.expired)
         update = finish(market, *arguments, reason=reason, **options)
         fresh = market.engine.successor()
-        assert repr(market._expired) == repr(fresh.expiry_events(market._now_ms))
-        assert market._expired_records == fresh.expired_records(market._now_ms)
+        assert repr(market.expired) == repr(fresh.expiry_events(market.now_ms))
+        assert market._expired_records == fresh.expired_records(market.now_ms)
         if had_expiries and (reason or market.latest_undo):
             seen.add((reason or "rollback", str(fresh.market.lot_size)))
         return update

@@ -222,7 +222,7 @@ def scanned_final_lots(peer):
     """Sum the final status of every order that the peer has in the market's engine."""
     market, lots = peer.replica.market("TEA"), [0, 0]
     for key in [*market.engine.initial_keys(), *sealed_keys(market.engine)]:
-        status = market.final_status_of(key)
+        status = peer.replica.history("TEA").final_status_of(key)
         if key[0] == peer.peer_id and status and status.state == "open":
             lots[SIDES.index(status.side)] += market.revision.market.quantity_to_lots(
                 status.remaining
@@ -274,7 +274,7 @@ def test_own_orders_equal_the_model_across_partitions_revisions_checkpoints_and_
             if step % 17 == 16:
                 market.rebuild(watched=False)
             assert market.engine.resting(peer.peer_id) == own_keys_in_book(peer, final=False), step
-            final_orders = market.final_open_orders(peer.peer_id)
+            final_orders = peer.replica.history("TEA").final_open_orders(peer.peer_id)
             assert final_orders.resting() == own_keys_in_book(peer, final=True), step
             assert final_orders.lots == scanned_final_lots(peer), step
     assert cluster.peers[MAKER].genesis.market("TEA").lot_size == Decimal("0.01")

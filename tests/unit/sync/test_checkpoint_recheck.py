@@ -186,7 +186,7 @@ def test_replay_keeps_no_history():
         pass_checkpoint(club)
     second = club.peers[HOST].running.checkpoints.recheck._replay._second
     assert len(second.checkpoints) == 1 and not (second.seals or second.unwritten)
-    assert not second.market("TEA")._retired
+    assert not second.history("TEA")._retired
 
 
 @pytest.mark.parametrize("corrupted", [HOST, 2])

@@ -1,0 +1,99 @@
+"""A market's history: the commands before its live engine, read as one with that engine's.
+
+The live market (``market.py``) holds only the commands since its engine began. A read that may
+reach further back goes through the history, which knows the live market. The reverse is not true::
+
+    MarketHistory     earlier commands | live market: resting orders, then new commands
+                                       ^ live.begin
+
+How the earlier commands are kept, and what is final, depends on the kind of history.
+``checkpointed_history.py`` is the kind that seals and prunes.
+"""
+
+from abc import ABC, abstractmethod
+from typing import Final
+
+from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.events import OrderStatus
+from gossipbook.book.final_orders import FinalOrders
+from gossipbook.book.level import Key
+from gossipbook.book.order_book import Book
+from gossipbook.genesis import Funds
+from gossipbook.identity import PeerId
+from gossipbook.replica.market import MarketReplica, Update
+from gossipbook.replica.retained import RetainedHistory
+
+
+class MarketHistory(ABC):
+    """The reads of one market that every kind of history answers."""
+
+    def __init__(self, live: MarketReplica) -> None:
+        self.live: Final = live
+
+    # ---------------------------------------------------------------- commands and events
+
+    @property
+    @abstractmethod
+    def retained(self) -> RetainedHistory:
+        """The market's retained commands, trades, fills and closed orders."""
+
+    @abstractmethod
+    def as_update(self) -> Update:
+        """Return the market's retained history as one update. Its first events are the orders that
+        were resting when that history begins.
+        """
+
+    @abstractmethod
+    def update_since(self, final_position: int) -> Update:
+        """Return the events after the cursor ``final_position``. Raises HistoryForgotten."""
+
+    @abstractmethod
+    def totals_of(self, author: PeerId, *, final: bool) -> AuthorTotals:
+        """Return an author's (bought, sold, spent, received) since the latest checkpoint, in lots
+        and ticks x lots. With ``final``, count only final trades.
+        """
+
+    # ---------------------------------------------------------------- orders
+
+    def open_orders(self, author: PeerId) -> list[OrderStatus]:
+        """Return an author's open orders, bids before asks, best prices first."""
+        statuses = map(self.status_of, self.live.engine.open_keys(author, self.live.now_ms))
+        return [status for status in statuses if status and status.state == "open"]
+
+    def status_of(self, key: Key) -> OrderStatus | None:
+        """Return an order's status; None if the order is unknown or pruned."""
+        live = self.live
+        status = live.engine.order(key, live.now_ms, live.final_ms)
+        return status or self.retained.closed_status(key)
+
+    def closed_by(self, author: PeerId, last: int | None) -> list[OrderStatus]:
+        """Return an author's retained closed or rejected orders. With ``last``, the result includes
+        the newest ``last`` of them, and may omit older ones.
+        """
+        live = self.live
+        return self.retained.closed_by(author, last, now_ms=live.now_ms, final_ms=live.final_ms)
+
+    def available(self, author: PeerId, *, final: bool) -> Funds | None:
+        """Return what an author can still sell and spend; with ``final``, as of the latest seal."""
+        live = self.live
+        if final and live.revision.market.funds:
+            return self._final_funds(author)
+        return live.engine.available(author, live.now_ms)
+
+    # ---------------------------------------------------------------- as of the latest seal
+
+    @abstractmethod
+    def final_book(self) -> Book:
+        """Return the book as of the latest seal."""
+
+    @abstractmethod
+    def final_status_of(self, key: Key) -> OrderStatus | None:
+        """Return an order's status as of the latest seal."""
+
+    @abstractmethod
+    def final_open_orders(self, author: PeerId) -> FinalOrders:
+        """Return an author's open orders as of the latest seal, without a rollback."""
+
+    @abstractmethod
+    def _final_funds(self, author: PeerId) -> Funds | None:
+        """Return an author's available funds as of the latest seal, in a market with funds."""
