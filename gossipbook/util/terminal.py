@@ -13,7 +13,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from io import TextIOWrapper
 from typing import Any, TextIO, cast
 
-_CONTROL = re.compile(
+_CONTROL = (  # compiled at its first use, which most programs never have
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 except tab and line feed, DEL, and C1
     r"\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]"  # line separators and bidirectional controls
     r"(?<!\r(?=\n))"  # CSV may end its lines with CR LF
@@ -34,7 +34,7 @@ def unescaped(stream: TextIO) -> TextIO:
 
 def escape_controls(text: str) -> str:
     """Replace control characters, except tabs and line breaks, with their Python escapes."""
-    return _CONTROL.sub(lambda control: ascii(control[0])[1:-1], text)
+    return re.sub(_CONTROL, lambda control: ascii(control[0])[1:-1], text)
 
 
 def _escaping(stream: TextIO | None) -> TextIO | None:
