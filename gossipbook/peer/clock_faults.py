@@ -18,7 +18,7 @@ from itertools import islice
 
 from gossipbook.framework.events import ClockSkew, describe_offset
 from gossipbook.framework.sole_witness import SoleWitness
-from gossipbook.identity import PeerId, short
+from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US, hlc_milliseconds
 from gossipbook.peer_view import PeerView
 
@@ -50,10 +50,6 @@ def own_skew(peer: PeerView) -> str | None:
     if is_followed or not clock.out_of_bounds:
         return None
     return str(ClockSkew(clock.skew_us, beyond_bound=True))
-
-
-def name_of(peer: PeerView, key: PeerId) -> str:
-    return peer.all_names.get(key, short(key))
 
 
 def _tie(peer: PeerView) -> str | None:
@@ -106,7 +102,7 @@ def _presumed_lead(peer: PeerView) -> str | None:
         if MAX_GAP_US < waited_us < lead_us <= 2 * MAX_CORRECTION_US:
             return (
                 f"this peer's time is {describe_offset(lead_us)} the clock of "
-                f"{name_of(peer, link.peer_id)}, which may be why its orders become final late: "
+                f"{peer.name_of(link.peer_id)}, which may be why its orders become final late: "
                 "set the clocks of this machine and of its links (NTP)"
             )
     return None
@@ -119,7 +115,7 @@ def _future_orders(peer: PeerView) -> str | None:
     if lead_us <= MAX_GAP_US:
         return None
     return (
-        f"orders of {name_of(peer, author)} are dated {describe_offset(lead_us)} this peer's "
+        f"orders of {peer.name_of(author)} are dated {describe_offset(lead_us)} this peer's "
         "clock, so its books lack them until then: set whichever clock is wrong (NTP)"
     )
 
@@ -150,7 +146,7 @@ def _slow_link(peer: PeerView) -> str | None:
             continue
         if _latest_lead_us(peer, offset_us) + MAX_GAP_US < min(newest_us, 0):
             return (
-                f"the clock of {name_of(peer, link.peer_id)} is {describe_offset(offset_us)} this "
+                f"the clock of {peer.name_of(link.peer_id)} is {describe_offset(offset_us)} this "
                 "machine's, so its books lack the latest orders: set that clock (NTP)"
             )
     return None

@@ -27,7 +27,7 @@ from gossipbook.framework.events import CORRUPT_COPY
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.remote_log import NO_LOG
 from gossipbook.peer import inspection
-from gossipbook.peer.clock_faults import clock_fault, name_of, own_skew
+from gossipbook.peer.clock_faults import clock_fault, own_skew
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.wait_causes import UNDELIVERED
 from gossipbook.peer.wait_notices import MAX_GAP_S, REVIEW_S, WaitNotices
@@ -132,7 +132,7 @@ class DifferenceNotices:
         for author in protocol.linked_peers:
             waiting = delivery.first_waiting(author)
             if missing := delivery.missing_dependencies(waiting):
-                name, other = name_of(self._peer, author), name_of(self._peer, min(missing))
+                name, other = self._peer.name_of(author), self._peer.name_of(min(missing))
                 text = (
                     f"orders of {name} are held back, because they follow orders of {other} that "
                     f"no linked peer has delivered: read the log of {name}"
@@ -173,7 +173,7 @@ class DifferenceNotices:
             was_missing = timing is not None and timing.subject == (author, length)
             if theirs.reported > length or (theirs.is_discarded and was_missing):
                 text = (
-                    f"{name_of(self._peer, author)} has announced orders, but does not deliver "
+                    f"{self._peer.name_of(author)} has announced orders, but does not deliver "
                     "them: check that peer's connection"
                 )
                 return Difference(Kind.UNDELIVERED, text, subject=(author, length))
@@ -183,7 +183,7 @@ class DifferenceNotices:
         divergences = self._protocol.divergences
         if (dispute := divergences.oldest_dispute(self._protocol.links)) is None:
             return None
-        name = name_of(self._peer, dispute.peer_id)
+        name = self._peer.name_of(dispute.peer_id)
         remedy = (
             "ours were checked and are right, so restart that peer"
             if dispute.is_ours_confirmed

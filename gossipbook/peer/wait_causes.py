@@ -23,7 +23,6 @@ from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
 from gossipbook.framework.events import ClockSkew
 from gossipbook.framework.interface import shown
 from gossipbook.genesis.differences import spelling
-from gossipbook.identity import PeerId, short
 from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
@@ -170,13 +169,10 @@ class WaitCauses:
         if not self._protocol.replica.has_witnesses:
             return []
         return [
-            f"the witness {self._name_of(witness.peer_id)} {witness.problem_in_words}"
+            f"the witness {self._peer.name_of(witness.peer_id)} {witness.problem_in_words}"
             for witness in self._protocol.consensus.witness_monitor.diagnose().witnesses
             if witness.problem == "away"
         ]
-
-    def _name_of(self, key: PeerId) -> str:
-        return self._peer.all_names.get(key, short(key))
 
     def _stall(self, *, has_waited: bool) -> Cause:
         """Consensus has logged the stall, and has waited ten seconds before that. So an own
@@ -185,7 +181,7 @@ class WaitCauses:
         stall = self._protocol.consensus.witness_monitor.diagnose()
         seal = self._protocol.replica.sealed.number
         is_explained = stall.cause not in ("unknown", "behind", "slow")
-        text = stall.tell(self._name_of)
+        text = stall.tell(self._peer.name_of)
         if advice := lan_advice(self._driver):
             text += f". Or, {advice}"
         return Cause(
