@@ -40,19 +40,22 @@ class Difference(NamedTuple):
 
 
 class Branch(NamedTuple):
-    """A history from `start` on, and the expired orders that are still in its book."""
+    """A history from `start` to `end`, and the expired orders that are still in its book."""
 
     history: History
     start: int
     expired: Collection[ExpiryRecord]
+    end: int | None = None
 
 
-def difference(old: Branch, new: Branch) -> Difference:
-    """Compare two branches that start from the same book."""
-    kept = set(old.history.command_keys[old.start :])
-    kept.intersection_update(new.history.command_keys[new.start :])
+def difference(old: Branch, new: Branch, redated: set[Key] | None = None) -> Difference:
+    """Compare two branches that start from the same book, or that continue an earlier comparison.
+    `redated` is passed from one to the next, and collects the orders whose expiry may differ.
+    """
+    kept = set(old.history.command_keys[old.start : old.end])
+    kept.intersection_update(new.history.command_keys[new.start : new.end])
     displaced = set[Key]()  # kept commands that only one branch has had so far
-    redated = set[Key]()  # orders whose expiry may differ
+    redated = set() if redated is None else redated
     in_old, in_new = _Changes(old, displaced, redated), _Changes(new, displaced, redated)
     for old_row, new_row in zip(in_old.walk(kept), in_new.walk(kept), strict=True):
         new_key, new_command, _, _, orders, _, _ = new_row
@@ -73,7 +76,7 @@ class _Changes:
     """Collects the changed commands of one branch, and their expiries."""
 
     def __init__(self, branch: Branch, displaced: set[Key], redated: set[Key]) -> None:
-        self._history, self._position, self._expired = branch
+        self._history, self._position, self._expired, self._end = branch
         self._displaced = displaced
         self._redated = redated
         self._kept_count = 0
@@ -83,7 +86,7 @@ class _Changes:
 
     def walk(self, kept: set[Key]) -> Iterator[Row]:
         """Yield the rows of the kept commands, and add all other commands."""
-        for row in self._history.rows(self._position):
+        for row in self._history.rows(self._position, self._end):
             if row[0] in kept:
                 yield row
                 self._kept_count += 1

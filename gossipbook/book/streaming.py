@@ -12,6 +12,7 @@ from typing import Protocol
 
 from gossipbook.book.digest import MarketDigest, market_digest, outcomes_digest
 from gossipbook.book.events import Trade
+from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.outcomes import Totals
@@ -121,5 +122,6 @@ class StreamingMarket:
             self._on_trades(engine.trades())
         self._closed_orders.put(engine.closed_orders())
         self._outcomes += engine.outcome_codes()
-        self._engine = engine.successor(self._closed_orders.get)
+        self._engine = engine.successor()
+        self._engine.past = Past(closed_state=self._closed_orders.get)
         engine.retire()

@@ -47,7 +47,31 @@ class UndoneCommands(Reports):
         new += [event for (key, _, _, _), event in new_expired.items() if key not in equal]
         return old, new
 
+    def is_repeated_in(self, engine: Reports) -> bool:
+        """Return whether an engine that has applied just these commands has the same results."""
+        ours, theirs = self._history, engine._history
+        records = ours.keys, ours.codes, ours.lots
+        is_same = ours.outcomes == theirs.outcomes[theirs.initial_count :]
+        return is_same and records == (theirs.keys, theirs.codes, theirs.lots)
+
+    def all_events(self) -> list[Event]:
+        return self.emitted_events(range(len(self._history)))
+
     def _expiry_at(self, key: Key, position: int) -> datetime | None:
         if not self._history.is_timed:
             return None
         return super()._expiry_at(key, position) or self._engine._expiry_at(key, self._start - 1)
+
+
+def changed_between(
+    old: Reports, positions: range, new: Reports, redated: set[Key]
+) -> tuple[list[Event], list[Event]]:
+    """Return the events of some commands of one engine, and those of all commands of another that
+    replaces them, without most of those that are equal. `redated` is as for `difference`.
+    """
+    old_positions, new_positions, equal = difference(
+        Branch(old._history, positions.start, (), positions.stop),
+        Branch(new._history, new._history.initial_count, ()),
+        redated,
+    )
+    return old.emitted_events(old_positions, equal), new.emitted_events(new_positions, equal)

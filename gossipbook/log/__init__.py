@@ -5,7 +5,7 @@ package treats payloads as opaque.
 
 Modules, in reading order::
 
-    one author's hash chain        entry.py, verification.py, author_log.py
+    one author's hash chain        entry.py, verification.py, author_log.py, pages.py
     a summary of all logs          frontier.py
     time and the total order       clock.py, merge.py
     equivocation                   fork.py, void_entries.py

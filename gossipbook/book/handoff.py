@@ -1,0 +1,33 @@
+"""What an engine exchanges with the keeper of older history, so that it holds only new commands.
+
+At a checkpoint, a market forgets its closed orders and outcomes. Elsewhere it must not: a late
+cancel is rejected for another reason, and the root covers every outcome. So the next engine gets a
+`Past`. The `Results` of the previous one are all that its queries need besides its commands.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from gossipbook.book.level import Key
+
+
+class Past(NamedTuple):
+    """What an engine knows of the commands before its initial state."""
+
+    outcomes: bytes = b""
+    closed_state: Callable[[Key], int | None] = lambda key: None
+    """Returns the state of an order that has closed (`carry_over.States`), or None."""
+
+
+class Results(NamedTuple):
+    """What matching has recorded for an engine's commands, as the columns of its `History`."""
+
+    outcomes: bytes
+    record_counts: Sequence[int]
+    """The number of records of each command."""
+    keys: Sequence[Key]
+    codes: Sequence[int]
+    lots: Sequence[int]
+    closed: Mapping[Key, int]
+    """The state of each order that these commands have closed."""
+    is_timed: bool

@@ -1,0 +1,234 @@
+"""Pages: the old entries of a log, packed into immutable bytes and decoded on demand.
+
+    page | page | page | recent entries
+
+A page has five fields for each entry, as a run has on the wire. Ids follow from the hash chain, so
+an entry takes little more than its payload and signature.
+"""
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any, NamedTuple, overload
+from zlib import crc32
+
+import cbor2
+
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, pack_dependencies, restore_entry
+
+PAGE_ENTRIES = 128
+PAGE_BYTES = 16_384
+"""A page ends at either limit. Decoding one takes about a millisecond."""
+
+DECODED_PAGES = 16
+"""The number of pages whose entries a process keeps, so that serving a log decodes each once."""
+
+_FIELDS = 5
+
+
+class Page(NamedTuple):
+    """The entries of one log in ``range(first, end)``. The timestamps are effective ones."""
+
+    first: int
+    end: int
+    prev: EntryId
+    first_hlc: int
+    last_hlc: int
+    body: bytes
+    checksum: int
+
+    @property
+    def is_full(self) -> bool:
+        return self.end - self.first >= PAGE_ENTRIES or len(self.body) >= PAGE_BYTES
+
+    def with_entries(self, entries: Sequence[Entry]) -> "Page":
+        """Return this page with the entries that follow it."""
+        fields: list[Any] = []
+        for entry in entries:
+            dependencies = pack_dependencies(entry.names) if entry.names else b""
+            fields += entry.hlc, entry.kind, dependencies, entry.payload, entry.signature
+        items = cbor2.dumps(fields)[len(cbor2.dumps(len(fields))) :]  # without the array's head
+        return self._replace(
+            end=self.end + len(entries),
+            last_hlc=entries[-1].effective_hlc,
+            body=self.body + items,
+            checksum=crc32(items, self.checksum),
+        )
+
+    def fields(self) -> Iterator[tuple[int, int, list[Any]]]:
+        """Yield the seq, effective timestamp and five fields of each entry."""
+        if crc32(self.body) != self.checksum:  # a wrong id would look like a fork
+            raise AssertionError("a log is corrupt in memory; restart the peer from its store")
+        fields, hlc = cbor2.loads(b"\x9f" + self.body + b"\xff"), self.first_hlc - 1
+        for seq, at in enumerate(range(0, len(fields), _FIELDS), self.first):
+            hlc = max(fields[at], hlc + 1)
+            yield seq, hlc, fields[at : at + _FIELDS]
+
+
+def add_to_pages(pages: list[Page], entries: Sequence[Entry]) -> None:
+    """Pack connected entries that follow these pages. A short last page is extended."""
+    done = 0
+    while done < len(entries):
+        if not pages or pages[-1].is_full:
+            first, hlc = entries[done], entries[done].effective_hlc
+            pages.append(Page(first.seq, first.seq, first.prev, hlc, hlc, b"", 0))
+        page = pages[-1]
+        end = min(len(entries), done + PAGE_ENTRIES - (page.end - page.first))
+        size_bytes = len(page.body)
+        for at in range(done, end):
+            size_bytes += entries[at].size_bytes
+            if size_bytes >= PAGE_BYTES:
+                end = at + 1
+                break
+        pages[-1] = page.with_entries(entries[done:end])
+        done = end
+
+
+class PackedPrefix:
+    """The first entries of a log, which are packed as they are read from a store."""
+
+    def __init__(self) -> None:
+        self.pages: list[Page] = []
+        self.bytes_until = array("Q", [0])
+        """The total size before each entry, and after the last."""
+        self._unpacked: list[Entry] = []
+        self._hlc = -1
+
+    def take(self, entry: Entry, *, below_hlc: int) -> bool:
+        """Take the log's next entry if it and all earlier ones are dated below this timestamp."""
+        self._hlc = max(entry.hlc, self._hlc + 1)
+        if self._hlc >= below_hlc:
+            return False
+        entry.merge_key = self._hlc, entry.author, entry.seq
+        self._unpacked.append(entry)
+        self.bytes_until.append(self.bytes_until[-1] + entry.size_bytes)
+        if len(self._unpacked) >= PAGE_ENTRIES:
+            self.flush()
+        return True
+
+    def flush(self) -> None:
+        """Pack the entries that do not fill a page."""
+        add_to_pages(self.pages, self._unpacked)
+        self._unpacked = []
+
+
+class PagedEntries(Sequence[Entry]):
+    """The entries of a log from seq 0 on: those in ``pages``, and then the ``recent`` ones."""
+
+    __slots__ = ("_author", "_network_id", "packed_count", "pages", "recent")
+
+    def __init__(
+        self, author: PeerId, network_id: bytes, pages: Sequence[Page], recent: list[Entry]
+    ) -> None:
+        self._author = author
+        self._network_id = network_id
+        self.pages = list(pages)
+        self.packed_count = pages[-1].end if pages else 0
+        self.recent = recent
+
+    def __len__(self) -> int:
+        return self.packed_count + len(self.recent)
+
+    @overload
+    def __getitem__(self, at: int) -> Entry: ...
+
+    @overload
+    def __getitem__(self, at: slice) -> list[Entry]: ...
+
+    def __getitem__(self, at: int | slice) -> Entry | list[Entry]:
+        if isinstance(at, slice):
+            first, end, _ = at.indices(len(self))
+            found: list[Entry] = []
+            for page in self.pages_between(first, end):
+                found += self._decode(page)[max(0, first - page.first) : end - page.first]
+            return found + self._recent_between(first, end)
+        if at < 0:
+            at += self.packed_count + len(self.recent)
+        if at >= self.packed_count:
+            return self.recent[at - self.packed_count]
+        if at < 0:
+            raise IndexError("log index out of range")
+        page = self.pages[self._number_of(at)]
+        return self._decode(page)[at - page.first]
+
+    def append(self, entry: Entry) -> None:
+        self.recent.append(entry)
+
+    def pack(self, end: int) -> list[Entry]:
+        """Pack the recent entries below seq ``end``, and return them."""
+        packed = self._recent_between(0, end)
+        add_to_pages(self.pages, packed)
+        del self.recent[: len(packed)]
+        self.packed_count += len(packed)
+        return packed
+
+    def truncate(self, length: int) -> list[Entry]:
+        """Remove the entries from seq ``length`` on. Return them, without those of later pages."""
+        later: list[Entry] = []
+        if length < self.packed_count:
+            number = self._number_of(length)
+            later, self.recent = self.recent, list(self._decode(self.pages[number]))
+            self.packed_count = self.pages[number].first
+            del self.pages[number:]
+        removed = self.recent[length - self.packed_count :]
+        del self.recent[length - self.packed_count :]
+        return removed + later
+
+    def count_below(self, hlc: int) -> int:
+        """Return the number of entries with an effective timestamp below ``hlc``."""
+        first, entries = self.packed_count, self.recent
+        number = bisect_left(self.pages, hlc, key=attrgetter("last_hlc"))
+        if number < len(self.pages):
+            page = self.pages[number]
+            first, entries = page.first, self._decode(page) if page.first_hlc < hlc else []
+        return first + bisect_left(entries, hlc, key=attrgetter("effective_hlc"))
+
+    def pages_between(self, first: int, end: int) -> list[Page]:
+        """Return the pages that have a seq in ``range(first, end)``."""
+        if first >= min(end, self.packed_count):
+            return []
+        return self.pages[max(0, self._number_of(first)) : self._number_of(end - 1) + 1]
+
+    def contents(self, first: int, end: int) -> list[Entry]:
+        """Like ``self[first:end]``, but faster: the packed entries lack ids and dependencies."""
+        found = []
+        for page in self.pages_between(first, end):
+            for seq, effective_hlc, (hlc, kind, _, payload, signature) in page.fields():
+                if first <= seq < end:
+                    entry = Entry(
+                        author=self._author,
+                        seq=seq,
+                        prev=NO_ENTRY,
+                        hlc=hlc,
+                        kind=kind,
+                        names=(),
+                        payload=payload,
+                        signature=signature,
+                        entry_id=NO_ENTRY,
+                    )
+                    entry.merge_key = effective_hlc, self._author, seq
+                    found.append(entry)
+        return found + self._recent_between(first, end)
+
+    def _recent_between(self, first: int, end: int) -> list[Entry]:
+        return self.recent[max(0, first - self.packed_count) : max(0, end - self.packed_count)]
+
+    def _number_of(self, seq: int) -> int:
+        return bisect_right(self.pages, seq, key=attrgetter("first")) - 1
+
+    def _decode(self, page: Page) -> list[Entry]:
+        return _entries_of(page, self._author, self._network_id)
+
+
+@lru_cache(DECODED_PAGES)
+def _entries_of(page: Page, author: PeerId, network_id: bytes) -> list[Entry]:
+    entries, prev = [], page.prev
+    for seq, effective_hlc, fields in page.fields():
+        entry = restore_entry(network_id, author, seq, prev, *fields)
+        entry.merge_key = effective_hlc, author, seq
+        entries.append(entry)
+        prev = entry.id
+    return entries
