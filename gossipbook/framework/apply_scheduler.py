@@ -11,11 +11,14 @@ entries (the tail) are matched early only
 - for a read of tentative state;
 - for a subscriber to tentative events, within a budget that a quiet market never exhausts;
 - while finality stalls, like all entries of a network without witnesses.
+
+A deep replay of packed history (``replica/packed``) runs from a timer, one short step at a time.
 """
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.framework.events import Divergence
+from gossipbook.framework.events import Divergence, ForkProven
 from gossipbook.framework.write_queue import WriteQueue
+from gossipbook.replica.market import Update
 
 LONGEST_HOLD_US = 60_000_000
 """The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The
@@ -55,8 +58,12 @@ class ApplyScheduler(Component):
         self._budget_from_us = -TAIL_BURST_US  # the budget for the tail is the time since then
         self._awaited_seal = 0  # the number of the seal that the tail waits for
         self._stalled_us = 0  # when that wait ends
+        self._unreported_forks: list[ForkProven] = []
+        if (packer := context.replica.packer) is not None:
+            packer.on_repair = self.schedule
         outbox = context.outbox
         outbox.add_timer("apply", self._apply_due)
+        outbox.add_timer("replay", self._step_replay)
         outbox.add_timer("release", self.release)
         outbox.add_timer("expiry", self.expire_orders)
 
@@ -85,9 +92,45 @@ class ApplyScheduler(Component):
             outbox.emit(update)
         paid_us = self._affordable_us(early_count + replica.latest_undo)
         self._budget_from_us = min(paid_us, outbox.now_us)  # no debt outlasts the load
+        self._after_matching()
+
+    def _step_replay(self) -> None:
+        replica, outbox = self._replica, self._outbox
+        assert replica.packer is not None, "only packed history is replayed in steps"
+        self._after_replay(replica.packer.step(replica.moment(outbox.now_us, outbox.local_ms)))
+
+    def finish_replays(self) -> None:
+        """Complete the deep replays that are running in steps."""
+        replica, outbox = self._replica, self._outbox
+        if replica.packer is not None and replica.packer.is_replaying:
+            moment = replica.moment(outbox.now_us, outbox.local_ms)
+            self._after_replay(replica.packer.finish_replays(moment))
+
+    def _after_replay(self, updates: list[Update]) -> None:
+        for update in updates:
+            self._outbox.emit(update)
+        self._after_matching()
+        self.expire_orders()
+
+    def _after_matching(self) -> None:
+        replica = self._replica
         for market, error in replica.guard.take_faults():
             self._report_fault(market, error)
+        if self._unreported_forks:
+            forks, self._unreported_forks = self._unreported_forks, []
+            for fork in forks:
+                self.report_fork(fork)
+        if replica.packer is not None and replica.packer.is_replaying:
+            self._outbox.after("replay", 1)  # not 0, so that other tasks run first
         self.schedule()
+
+    def report_fork(self, fork: ForkProven) -> None:
+        """Emit this event once a read of the books would lack the void entries."""
+        packer = self._replica.packer
+        if packer is not None and packer.is_voiding(fork.proof.author):
+            self._unreported_forks.append(fork)
+        else:
+            self._outbox.emit(fork)
 
     def _report_fault(self, market: str, error: str) -> None:
         """Report that a market's matching engine has failed, and was rebuilt."""

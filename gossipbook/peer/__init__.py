@@ -11,7 +11,7 @@ Modules, in reading order::
     saying why they wait        wait_notices.py, wait_causes.py
     saying why books differ     difference_notices.py, clock_faults.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
-                                continuation_notices.py
+                                continuation_notices.py, packed_histories.py
     private addresses           address_advice.py
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py

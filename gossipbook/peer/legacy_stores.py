@@ -10,6 +10,8 @@ from gossipbook.storage.interface import OpenStore
 
 
 def ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId) -> bool:
+    if not genesis.witnesses:
+        return False
     has_approvals = any(decode_approvals(stored.entries, [Tag.LEGACY_LISTING]))
     return has_approvals and bool(replica_of(genesis, stored, owner).sealed.listed)
 

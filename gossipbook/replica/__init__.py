@@ -17,7 +17,7 @@ Modules, in reading order::
 
     merge and replay      replica.py, delivery.py, waiting_tail.py, market.py, deferrals.py,
                           replay_budget.py
-    a market's history    market_history.py, checkpointed_history.py
+    a market's history    market_history.py, checkpointed_history.py, packed/
     order expiry          expiries.py
     memory of the tail    footprint.py
     detecting corruption  divergence/, second_digests.py, engine_guard.py, recomputation.py

@@ -7,8 +7,8 @@ replica prunes it::
     retired             | live engine                       positions keep counting
     ... all final ...   | resting orders, then new commands
 
-A market without commands since the last checkpoint, such as a closed one, keeps its engine. So does
-every market of a network without witnesses, which has no checkpoint until it is continued.
+A market without commands since the last checkpoint, such as a closed one, keeps its engine. A
+network without witnesses has this kind of history only where no peer runs, as in a continuation.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,7 +31,7 @@ from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import MarketReplica, Update, events_of
 from gossipbook.replica.market_history import MarketHistory
-from gossipbook.replica.retained import RetainedHistory, Retired
+from gossipbook.replica.retained import RetainedEngines, Retired
 from gossipbook.replica.revisions.market_table import MarketTable
 
 INDEX_BATCH_COMMANDS = 128
@@ -198,8 +198,8 @@ class CheckpointedHistory(MarketHistory):
     # ---------------------------------------------------------------- commands and events
 
     @property
-    def retained(self) -> RetainedHistory:
-        return RetainedHistory(self._retired, self.live.engine, self.live.offset)
+    def retained(self) -> RetainedEngines:
+        return RetainedEngines(self._retired, self.live.engine, self.live.offset)
 
     def as_update(self) -> Update:
         offset = self._retired[0].offset if self._retired else self.live.offset

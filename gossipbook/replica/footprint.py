@@ -11,6 +11,10 @@ ENTRY_BYTES = 600
 """An entry with its id and its place in the merge order, beyond its size on the wire."""
 LOG_BYTES = 1_200
 """An author's log, head and totals."""
+PACKED_COMMAND_BYTES = 30
+"""A command in a segment, with its results and its share of the snapshot."""
+PACKED_ENTRY_BYTES = 10
+"""An entry in a page, beyond its size on the wire."""
 
 
 def unsealed_bytes(replica: Replica) -> int:
@@ -18,10 +22,14 @@ def unsealed_bytes(replica: Replica) -> int:
     cost is proportional to the number of logs and markets.
     """
     total = COMMAND_BYTES * replica.waiting_tail.command_count
-    for market in replica.genesis.markets:
-        engine = replica.market(market.symbol).engine
-        total += COMMAND_BYTES * (engine.position - engine.final_position)
+    for listed in replica.genesis.markets:
+        market = replica.market(listed.symbol)
+        total += COMMAND_BYTES * (market.engine.position - market.final_position)
+        if market.unsealed_past:
+            total += PACKED_COMMAND_BYTES * (market.offset + market.engine.first_position)
     for log in replica.logs.values():
         if entry_count := log.length - log.sealed_length:
-            total += LOG_BYTES + ENTRY_BYTES * entry_count + log.size_from(log.sealed_length)
+            packed_count = log.packed_length
+            total += LOG_BYTES + log.size_from(log.sealed_length)
+            total += ENTRY_BYTES * (entry_count - packed_count) + PACKED_ENTRY_BYTES * packed_count
     return total

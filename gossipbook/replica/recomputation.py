@@ -75,7 +75,7 @@ class Recomputation:
         """Free all that the replay of the next interval does not need."""
         second = self._second
         second.checkpointer.prune_before(second.checkpoints[-1])
-        for market in second.genesis.markets:
-            second.queries.market_history(market.symbol).prune(second.sealed.number)
+        for history in second.checkpointed:
+            history.prune(second.sealed.number)
         for block in list(second.unwritten):
             second.unwritten.remove(block.id)

@@ -269,7 +269,7 @@ def read(peer: Peer) -> Reading:
     return Reading(
         peer.peer_id.hex(),
         peer.genesis.name,
-        peer.statistics(),
+        inspection.statistics(peer),
         peer.links(),
         peer.witnesses,
         markets=peer.genesis.markets,

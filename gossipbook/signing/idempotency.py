@@ -1,6 +1,7 @@
 """Idempotency: looks up a ``client_id`` in this peer's log, so that no retry is signed twice."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 
 from gossipbook.book.payload import Cancellation, Instruction
 from gossipbook.errors import ClientIdTooOld
@@ -8,6 +9,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.pruned_orders import PrunedOrders, expiry_matches
 from gossipbook.signing.round_cap import may_have_been_capped
@@ -17,7 +19,8 @@ class OwnCalls:
     """One author's ``submit`` calls, indexed by client id. The calls are read from the author's log
     and from the oldest retained checkpoint.
 
-    Each lookup first indexes the entries that were appended since the previous lookup.
+    Each lookup first indexes the entries that were appended since the previous lookup. The
+    replica has a more compact index of the packed ones.
     """
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
@@ -29,6 +32,7 @@ class OwnCalls:
         self._highest_pruned_id = 0
         self._highest_id = 0
         self._indexed_length = 0
+        self._packed_length = 0
 
     def find(self, client_id: int) -> Call | None:
         """Return the ``submit`` call with this client id, or None if there was none.
@@ -36,7 +40,7 @@ class OwnCalls:
         Raise ``ClientIdTooOld`` if the id is in pruned history.
         """
         self._index_new_entries()
-        call = self._calls.get(client_id)
+        call = self._calls.get(client_id) or self._find_packed(client_id)
         if call is None and client_id <= self._highest_pruned_id:
             raise ClientIdTooOld(
                 f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
@@ -44,6 +48,17 @@ class OwnCalls:
                 "trades and open orders, and give new calls a higher id"
             )
         return call
+
+    def _find_packed(self, client_id: int) -> Call | None:
+        packer = self._replica.packer
+        seq = None if packer is None else packer.own_calls.seq_of(client_id)
+        if seq is None:
+            return None
+        found = None
+        for entry in self._replica.logs[self._author].contents(seq, seq + 1):
+            self._replica.commands_in(entry)  # which decodes its client ids
+            found = {call.client_id: call for call in calls_in(entry)}[client_id]
+        return found
 
     def highest_id(self) -> int:
         """Return the highest client id in the author's log; 0 if there is none."""
@@ -117,9 +132,21 @@ class OwnCalls:
         log = replica.logs.get(self._author)
         if log is None:
             return
+        if replica.packer is not None and replica.packer.is_old:
+            self._skip_packed(replica.packer.own_calls)
         for entry in log.between(self._indexed_length, log.length):
             replica.commands_in(entry)  # which decodes its client ids
             for call in calls_in(entry):
+                self._calls.pop(call.client_id, None)  # so that they stay in the order of the log
                 self._calls[call.client_id] = call
                 self._highest_id = max(self._highest_id, call.client_id)
         self._indexed_length = log.length
+
+    def _skip_packed(self, packed: PackedCalls) -> None:
+        """Leave the calls in packed entries to the replica's index."""
+        if packed.length > self._packed_length:
+            self._packed_length = packed.length
+            for call in [*takewhile(lambda call: call.seq < packed.length, self._calls.values())]:
+                del self._calls[call.client_id]
+            self._indexed_length = max(self._indexed_length, packed.length)
+            self._highest_id = max(self._highest_id, packed.highest_id)

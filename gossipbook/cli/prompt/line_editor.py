@@ -34,6 +34,7 @@ from prompt_toolkit.styles import Style
 import gossipbook as gb
 from gossipbook.cli.common.output import Line, print_lines
 from gossipbook.cli.prompt.session import Session
+from gossipbook.peer import inspection
 from gossipbook.util.terminal import unescaped
 
 REFRESH_S = 0.5
@@ -52,7 +53,10 @@ async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store:
         session.selection.begin()
         print_lines((await session.answer("whoami")).lines)
         print_lines(
-            [Line(f"store    {store}: {peer.entry_count:,} entries"), *map(Line, startup_messages)]
+            [
+                Line(f"store    {store}: {inspection.entry_count(peer):,} entries"),
+                *map(Line, startup_messages),
+            ]
         )
         print_lines(Line(f"DAMAGED: {damage}", "loud") for damage in peer.damage)
         print_lines([Line("`help` lists the commands", "dim")])

@@ -5,10 +5,11 @@ A recheck runs in slices, so that a long history does not block the peer.
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.outcomes import Totals
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.merkle import MerkleTree
 from gossipbook.replica.market import MarketReplica
@@ -37,32 +38,56 @@ class Damage(NamedTuple):
     right: bytes
 
 
+class Recheck(Protocol):
+    """A check of one market for memory corruption, which runs in steps."""
+
+    @property
+    def market(self) -> MarketReplica: ...
+
+    def step(self, command_count: int) -> bool:
+        """Replay about ``command_count`` commands, and return whether the recheck is complete."""
+
+    @property
+    def cost_us(self) -> int:
+        """The estimated CPU time of a complete recheck, including the comparison of digests."""
+
+    @property
+    def has_same_trades(self) -> bool:
+        """Whether the replay's trades have the same count, lots and value as the market's."""
+
+    def damage(self) -> Damage | None:
+        """Return the first difference from the replayed state, or None."""
+
+
 class BookRecheck:
-    """A check for memory corruption. It replays a given prefix of one market's entries in a new
-    matching engine, in steps.
-    """
+    """A ``Recheck`` that replays a prefix of the live engine's entries in a new engine."""
 
     def __init__(
         self, market: MarketReplica, entries: Sequence[Entry], suspect: MarketDigest
     ) -> None:
         self.market: Final = market
         self.entries: Final = entries
-        self._begin, self._revision = market.begin, market.revision
+        self._begin, self._past, self._revision = (
+            market.begin,
+            market.unsealed_past,
+            market.revision,
+        )
         self.closings: Final[dict[EntryId, KeyedCommands]] = {}
         """The commands that cancel the orders of each author whose log was closed. They are
         recomputed, since the market's own copies may be corrupt.
         """
-        self._suspect = suspect
+        self.suspect: Final = suspect
         self._not_before_ms = [market.order.not_before_ms(at) for at in range(len(entries))]
         self._next = 0
 
     @cached_property
     def engine(self) -> MatchingEngine:
         """The fresh engine that performs the replay."""
+        if self._past is not None:
+            return self._past.next_engine()
         return MatchingEngine(self._revision.market, begin=self._begin)
 
     def step(self, command_count: int) -> bool:
-        """Replay about ``command_count`` commands, and return whether the recheck is complete."""
         target = self.engine.position + command_count
         while self._next < len(self.entries) and self.engine.position < target:
             entry = self.entries[self._next]
@@ -79,7 +104,6 @@ class BookRecheck:
 
     @property
     def cost_us(self) -> int:
-        """The estimated CPU time of a complete recheck, including the comparison of digests."""
         engine = self.engine
         commands = engine.replay_cost_from(engine.first_position)
         orders = engine.first_position + engine.resting_count  # at the start, and at the end
@@ -87,24 +111,36 @@ class BookRecheck:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether a checkpoint has replaced the market's initial state since the recheck began."""
-        return self._begin is not self.market.begin
+        """Whether the market's engine has had another initial state since the recheck began."""
+        return self._begin is not self.market.begin or self._past is not self.market.unsealed_past
+
+    @property
+    def is_adoptable(self) -> bool:
+        """Whether the market can go on with the replay's engine. It cannot if the corruption has
+        made a closed log cancel other orders.
+        """
+        return not self.is_outdated and self.closings.items() <= self.market.closings.items()
 
     @property
     def has_same_trades(self) -> bool:
-        """Whether the replay's trades have the same count, lots and value as the market's."""
-        ours, right = self._suspect.totals, self.engine.totals
-        return (ours.trades, ours.lots, ours.notional) == (right.trades, right.lots, right.notional)
+        return have_same_trades(self.suspect.totals, self.engine.totals)
 
     def damage(self) -> Damage | None:
-        """Return the first difference from the replayed state, or None."""
-        ours, right = self._suspect, self.engine.digest()
-        if ours.root == right.root:
-            return None
-        for side, mine, fresh in (("buy", ours.bids, right.bids), ("sell", ours.asks, right.asks)):
-            if mine.root() != fresh.root():
-                return Damage(side, _first_difference(mine, fresh), ours.root, right.root)
-        return Damage(None, None, ours.root, right.root)
+        return damage_between(self.suspect, self.engine.digest())
+
+
+def have_same_trades(ours: Totals, right: Totals) -> bool:
+    return (ours.trades, ours.lots, ours.notional) == (right.trades, right.lots, right.notional)
+
+
+def damage_between(ours: MarketDigest, right: MarketDigest) -> Damage | None:
+    """Return the first difference between a market's digest and that of a replay, or None."""
+    if ours.root == right.root:
+        return None
+    for side, mine, fresh in (("buy", ours.bids, right.bids), ("sell", ours.asks, right.asks)):
+        if mine.root() != fresh.root():
+            return Damage(side, _first_difference(mine, fresh), ours.root, right.root)
+    return Damage(None, None, ours.root, right.root)
 
 
 def _first_difference(ours: MerkleTree, right: MerkleTree) -> int | None:

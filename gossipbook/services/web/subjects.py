@@ -149,7 +149,7 @@ def describe(peer: Peer) -> Fields:
     return {
         **peer_fields(peer),
         "markets": _summaries_of(peer).at(peer.genesis.markets, now),
-        "entries": peer.entry_count,
+        "entries": inspection.entry_count(peer),
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,

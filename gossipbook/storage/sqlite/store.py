@@ -22,8 +22,8 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -62,6 +62,8 @@ class SqliteStore:
       are unknown to this store.
     """
 
+    _packs = False
+
     def __init__(
         self,
         path: str | os.PathLike[str],
@@ -78,6 +80,15 @@ class SqliteStore:
 
     def __repr__(self) -> str:
         return f"SqliteStore({str(self.path)!r})"
+
+    @contextmanager
+    def _packing(self) -> Iterator[None]:
+        """Let an ``open`` in this block load a ``PagedState``, which only a peer can use."""
+        self._packs = True
+        try:
+            yield
+        finally:
+            self._packs = False
 
     @asynccontextmanager
     async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
@@ -112,6 +123,7 @@ class OpenSqliteStore:
     ) -> None:
         self._path = absolute(store.path)
         self._keep_all = store.keep == "all"
+        self._packs = store._packs
         self._has_trusted_checkpoint = store.checkpoint is not None
         self.genesis = genesis
         """The network that the file belongs to."""
@@ -138,7 +150,7 @@ class OpenSqliteStore:
                 self._path,
             )
         try:
-            self.stored = self._file.load()
+            self.stored = self._file.load(packs=self._packs)
         except OtherNetwork as error:
             self.close()
             if error.held is None or not is_same_lineage(error.held, self.genesis):
@@ -300,9 +312,9 @@ class OpenSqliteStore:
                 raise StoreError("the store file is missing; restore it")
             self._file = self._log_file()
             # The replica in memory may be ahead of a repaired file.
-            if damage := self._file.read().damage:
+            if damage := self._file.read(packs=True).damage:
                 raise StoreError(f"{damage[0]}; restart the peer to repair the store")
-            self._file.load()
+            self._file.load(packs=True)
         except (StoreError, OSError, sqlite3.Error) as error:
             self.close()
             raise WriteUndecided(f"{self._path} cannot be opened again: {error}") from error

@@ -101,8 +101,13 @@ def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:
         same = sum(link.entries_ahead == link.entries_behind == 0 for link in links)
         text = f"{same} of {len(links)} linked peers have the same entries"
         text += "" if peer.caught_up else ", and this peer has not caught up yet"
-        return peer.caught_up and 0 < len(links) == same, text if links else "no peer is linked"
-    count, now = COUNT.convert(value, None, None), peer.entry_count
-    if what != "entries":
+        is_equal = peer.caught_up and 0 < len(links) == same
+        if is_equal:
+            inspection.finish_replays(peer)  # so that the next command sees these entries
+        return is_equal, text if links else "no peer is linked"
+    count = COUNT.convert(value, None, None)
+    if what == "entries":
+        now = peer.entry_count
+    else:
         now = len(peer.peers()) if what == "peers" else session.trade_count(session.market)
     return now >= count, f"{now:,} of {count:,} {what}"

@@ -403,7 +403,7 @@ async def test_switch_to_next_network_fails_if_old_file_cannot_be_synced(
 
 
 def raising(error: Exception) -> Callable[..., None]:
-    def fail(*_: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise error
 
     return fail

@@ -1,0 +1,115 @@
+"""The backlog: the changes that wait for a market's deep replay, and their reader.
+
+Late entries are packed at once, so that a download never piles up decoded ones. An author's rows
+here follow all its applied ones, so the books have a prefix of each log.
+"""
+
+from collections.abc import Iterator
+from heapq import heappop, heappush, heapreplace
+from typing import Any, NamedTuple
+
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import MergeKey
+from gossipbook.replica.packed.rows import Row, after, before, key_of, pack_rows, split, unpack_rows
+
+
+class _Chunk(NamedTuple):
+    """Consecutive rows of one author."""
+
+    first: MergeKey
+    row_count: int
+    data: bytes
+
+    def rows(self) -> Iterator[Row]:
+        _, author, _ = self.first
+        yield from unpack_rows(self.data, [author])
+
+
+class Backlog:
+    """Late rows in the order of their arrival, and the logs that forks have cut."""
+
+    def __init__(self, chunk_size: int) -> None:
+        self.chunk_size = chunk_size
+        self.chunks: list[_Chunk] = []
+        self.row_count = 0
+        self.first_seqs: dict[PeerId, int] = {}
+        """The seq of each author's first row."""
+        self.voids: dict[PeerId, MergeKey] = {}
+        """The key of each author's first void entry. Without seals, none becomes valid again."""
+        self.mark: MergeKey | None = None
+        """The lowest merge key that has changed; None if the backlog is empty."""
+
+    def concerns(self, author: PeerId) -> bool:
+        return author in self.first_seqs or author in self.voids
+
+    def add(self, rows: list[Row]) -> None:
+        """Add the next rows of one author."""
+        for piece in split(rows, self.chunk_size):
+            _, author, _ = first = key_of(piece[0])
+            self.add_chunk(_Chunk(first, len(piece), pack_rows(piece, {author: 0})))
+
+    def add_chunk(self, chunk: _Chunk) -> None:
+        _, author, seq = chunk.first
+        self.chunks.append(chunk)
+        self.row_count += chunk.row_count
+        self.first_seqs.setdefault(author, seq)
+        self.mark = min(self.mark or chunk.first, chunk.first)
+
+    def void(self, key: MergeKey) -> None:
+        """Void an entry and its successors."""
+        _, author, _ = key
+        self.voids[author] = min(key, self.voids.get(author, key))
+        self.mark = min(self.mark or key, key)
+
+    def emptied(self) -> "Backlog":
+        return Backlog(self.chunk_size)
+
+
+class BacklogReader:
+    """Reads a backlog in merge order, without changing it. Methods raise CorruptHistory.
+
+    Rows that are added meanwhile are read too, unless the reader has passed their place. Those, and
+    later forks, are left for the next replay, so that nobody can make this one start again.
+    """
+
+    def __init__(self, backlog: Backlog) -> None:
+        self._backlog = backlog
+        self.voids = dict(backlog.voids)
+        self.remaining_count = 0
+        """The number of rows that were admitted, and are not taken yet."""
+        self._seen_count = 0
+        self._missed = backlog.emptied()
+        self._heap: list[tuple[Any, Iterator[Row]]] = []  # each chunk's next row, or its start
+
+    def admit(self, cursor: MergeKey) -> None:
+        """Look at the new rows. The replay has passed the entries up to ``cursor``."""
+        for chunk in self._backlog.chunks[self._seen_count :]:
+            if chunk.first <= cursor or self._missed.concerns(chunk.first[1]):
+                self._missed.add_chunk(chunk)
+            else:
+                heappush(self._heap, (before(chunk.first), chunk.rows()))
+                self.remaining_count += chunk.row_count
+        self._seen_count = len(self._backlog.chunks)
+
+    def take(self, until: MergeKey, limit: int) -> tuple[list[Row], bool]:
+        """Return about ``limit`` further rows up to this key, and whether those are all."""
+        heap, end, rows = self._heap, after(until), list[Row]()
+        while heap and heap[0][0] < end:
+            head, rest = heap[0]
+            if len(rows) >= limit and head[1][:2] != rows[-1][1][:2]:
+                break
+            if len(head) == 3:
+                rows.append(head)
+            if (following := next(rest, None)) is None:
+                heappop(heap)
+            else:
+                heapreplace(heap, (following, rest))
+        self.remaining_count -= len(rows)
+        return rows, not (heap and heap[0][0] < end)
+
+    def rest(self) -> Backlog:
+        """Return what came too late for this reader, which has taken all other rows."""
+        for author, key in self._backlog.voids.items():
+            if self.voids.get(author) != key or self._missed.concerns(author):
+                self._missed.void(key)
+        return self._missed

@@ -1,0 +1,36 @@
+"""Reads the markets' commands from the logs again: at a start, and to check or repair a market."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.log.entry import Entry
+from gossipbook.replica.packed.backlog import Backlog
+from gossipbook.replica.packed.rows import Row
+from gossipbook.replica.revisions.market_table import MarketTable
+
+RUN_BYTES = 32_768
+"""The size of the entries that one step decodes."""
+
+
+def fill_backlogs(
+    backlogs: Mapping[int, Backlog], log: AuthorLog, seqs: range, table: MarketTable
+) -> Iterator[list[Entry]]:
+    """Add some entries of a log to the backlogs of these markets, by index. Yields the entries of
+    each step, as ``AuthorLog.contents`` has them. A fork between two steps may end the log early.
+    """
+    rows: dict[int, list[Row]] = defaultdict(list)
+    first = seqs.start
+    while first < min(seqs.stop, log.length):
+        entries = log.contents(first, min(seqs.stop, log.end_within(first, RUN_BYTES)))
+        for entry in entries:
+            hlc = entry.effective_hlc
+            for index, commands in table.commands_in(entry):
+                if index in backlogs:
+                    rows[index] += [(hlc, key, command) for key, command in commands]
+        for index in [index for index in rows if len(rows[index]) >= backlogs[index].chunk_size]:
+            backlogs[index].add(rows.pop(index))
+        first += len(entries)
+        yield entries
+    for index, rest in rows.items():
+        backlogs[index].add(rest)

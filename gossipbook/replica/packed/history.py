@@ -1,0 +1,148 @@
+"""The history of a market without witnesses: packed segments, and then the live engine.
+
+Nothing is final, and nothing is pruned. Once the live engine has enough old commands, they become a
+segment, and the next engine takes over the book as at a checkpoint::
+
+    before   segment | a b c d e f g h
+    after    segment | SEGMENT     g h          g and h are rolled back, and applied again
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+
+from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.events import Event, OrderStatus
+from gossipbook.book.final_orders import FinalOrders
+from gossipbook.book.level import Key
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.order_book import Book
+from gossipbook.book.undone import UndoneCommands
+from gossipbook.genesis import Funds
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import hlc_at
+from gossipbook.replica.final_position import unpack_position
+from gossipbook.replica.market import Changes, CorruptHistory, MarketReplica, Update, events_of
+from gossipbook.replica.market_history import MarketHistory
+from gossipbook.replica.packed.reads import DecodedSegments, PackedReads, Repair
+from gossipbook.replica.packed.rows import rows_of
+from gossipbook.replica.packed.segment import Segment
+from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.retained import RetainedHistory
+from gossipbook.replica.trade_sums import NOTHING, add_totals
+
+
+class PackedHistory(MarketHistory):
+    """The segments of one market, which ``reads`` joins with its live engine."""
+
+    def __init__(
+        self, live: MarketReplica, segments: Segments, decoded: DecodedSegments, repair: Repair
+    ) -> None:
+        super().__init__(live)
+        self.reads = PackedReads(live, segments, decoded, repair)
+
+    @property
+    def segments(self) -> Segments:
+        return self.reads.segments
+
+    # ---------------------------------------------------------------- packing
+
+    def packable_position(self, local_ms: int, *, market_count: int) -> int | None:
+        """Return the position up to which to pack the live engine; None if that is not due yet."""
+        live, windows = self.live, self.segments.windows
+        order, first, end = live.order, live.engine.first_position, live.engine.position
+        least = max(windows.least_kept, windows.kept // market_count)
+
+        def size_for(kept: int) -> int:
+            return max(1, windows.per_resting * first, windows.per_kept * kept)
+
+        def count_within(period_ms: int) -> int:
+            key = hlc_at(max(0, local_ms - period_ms)), PeerId(b""), 0
+            return end - order.position_of(key, end=end)
+
+        if order.has_changed or end - first < size_for(least) + least:
+            return None
+        kept = max(
+            least,
+            min(windows.kept, count_within(windows.recent_ms)),
+            min(2 * windows.kept, count_within(windows.in_flight_ms)),
+        )
+        position = order.entry_start(end - kept)
+        return position if position - first >= size_for(kept) else None
+
+    def pack(self, position: int, *, watched: bool) -> Update | None:
+        """Make a segment of the live commands before ``position``. No entries may be pending.
+        Raises an exception if the book is corrupt.
+        """
+        live, old = self.live, self.live.engine
+        old.check()  # while the engine still has all that was emitted
+        rows = rows_of(live.order.applied_between(0, position), live.revision)
+        kept = live.order.applied_between(position, old.position)
+        tail, undone_count = UndoneCommands(old, position), live.undone_count
+        old.rewind(position)
+        engine = self.segments.append(old, rows)
+        past = self.segments.as_past
+        live.continue_in(engine, past, kept, undone_count=undone_count, record_from=None)
+        if tail.is_repeated_in(engine):
+            return None
+        # Corruption has changed the book since these commands were first applied.
+        changes = Changes(tail.all_events(), events_of(engine, engine.first_position))
+        return live.report(self.segments.command_count, changes, watched=watched, reason="replayed")
+
+    # ---------------------------------------------------------------- commands and events
+
+    @property
+    def command_count(self) -> int:
+        return self.live.offset + self.live.engine.position
+
+    @property
+    def retained(self) -> RetainedHistory:
+        return self.reads
+
+    def as_update(self, built: Mapping[Segment, list[Event]] | None = None) -> Update:
+        """As in the base class. ``built`` is what ``build_events`` has made so far."""
+        events = self.reads.events_from(0, built or {})
+        return Update(self.live.symbol, 0, undone=(), events=(*events, *self.live.expired))
+
+    def build_events(self, built: dict[Segment, list[Event]]) -> Iterator[None]:
+        """Add the events of each segment that ``built`` lacks, and yield after each. This ends
+        early if the segments are replaced meanwhile.
+        """
+        segments = self.segments
+        for segment in segments.all:
+            if self.segments is not segments:
+                return
+            if segment not in built:
+                try:
+                    built[segment] = self.reads.events(segment.start, segment.end)
+                except CorruptHistory as error:
+                    self.reads.repair(error)
+                yield
+
+    def update_since(self, final_position: int) -> Update:
+        start, expiries = unpack_position(final_position)
+        events = *self.reads.events_from(start, {}), *self.live.expired
+        return Update(self.live.symbol, start, undone=(), events=events[expiries:])
+
+    def totals_of(self, author: PeerId, *, final: bool) -> AuthorTotals:
+        if final:
+            return NOTHING
+        packed = self.segments.traded.get(author, NOTHING)
+        return add_totals(packed, self.live.engine.totals_of(author, final=False))
+
+    # ---------------------------------------------------------------- as of the latest seal
+
+    @cached_property
+    def _genesis_engine(self) -> MatchingEngine:
+        return MatchingEngine(self.segments.market)
+
+    def final_book(self) -> Book:
+        return self._genesis_engine.book()
+
+    def final_status_of(self, key: Key) -> OrderStatus | None:
+        return None
+
+    def final_open_orders(self, author: PeerId) -> FinalOrders:
+        return self._genesis_engine.final_orders(author, 0)
+
+    def _final_funds(self, author: PeerId) -> Funds | None:
+        return self._genesis_engine.available(author)

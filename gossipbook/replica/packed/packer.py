@@ -1,0 +1,298 @@
+"""The packer: decides when a replica packs its logs and markets, and schedules their deep replays.
+
+A replica is *young* at first, and all its entries and commands stay decoded. Once it is old, every
+change passes the packer before and after the live markets apply it::
+
+    pending entries --> set_aside --> live market, in place --> follow: pack if due
+                            '-------> backlog --> deferred? --> replay, step by step --> swap
+
+A backlog waits like any deep replay (``deferrals.py``), and counts as deferred until its swap.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from gossipbook.identity import PeerId
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import Entry, MergeKey
+from gossipbook.replica.deferrals import Deferrals
+from gossipbook.replica.delivery import DeliveryQueue
+from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
+from gossipbook.replica.engine_guard import EngineGuard
+from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.packed import windows
+from gossipbook.replica.packed.calls import PackedCalls
+from gossipbook.replica.packed.from_logs import fill_backlogs
+from gossipbook.replica.packed.history import PackedHistory
+from gossipbook.replica.packed.late_changes import LateChanges
+from gossipbook.replica.packed.reads import DecodedSegments
+from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
+from gossipbook.replica.packed.repair import repair
+from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.revisions.market_table import MarketTable
+
+TIDIED_MARKETS = 4
+"""The number of markets that each tidying visits in rotation, to pack those that are quiet now."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """What the markets need to know in one step of the replica."""
+
+    now_us: int
+    local_ms: int
+    record_from: int
+    watched: bool
+
+
+@dataclass(eq=False, kw_only=True)
+class Packer:
+    """The packed history of a replica without witnesses. The collections are the replica's own."""
+
+    _logs: Mapping[PeerId, AuthorLog]
+    _table: MarketTable
+    _delivery: DeliveryQueue
+    _deferrals: Deferrals
+    _guard: EngineGuard
+    _settings: ReplicaSettings
+    _owner: PeerId | None
+    _is_watched: Callable[[], bool]
+    _on_replayed: Callable[[MarketReplica], None]
+
+    def __post_init__(self) -> None:
+        self.windows = windows.CURRENT
+        self.is_old = False
+        self.tidy_at = self.windows.young
+        """The number of commands and entries at which to call ``tidy``."""
+        self.growing: dict[PeerId, None] = {}
+        """The authors whose logs may have entries to pack."""
+        self.own_calls = PackedCalls()
+        self.on_repair: Callable[[], None] = lambda: None
+        """Called when a read has repaired a market, which leaves work for ``follow``."""
+        self._markets: list[LateChanges] = []
+        self._decoded = DecodedSegments(self.windows.decoded)
+        self._waiting: dict[LateChanges, None] = {}  # those with a backlog, in the order of turns
+        self._to_visit: dict[int, None] = {}  # indices of the markets that may be due for packing
+        self._next_tidied = 0
+        self._repairs: list[Update | None] = []
+        self._guard.rebuild_from_logs = self._rebuild
+
+    def add_market(self, live: MarketReplica) -> PackedHistory:
+        """Return the history of the replica's next market."""
+        history = PackedHistory(live, self._no_segments(live), self._decoded, self._repair_for_read)
+        self._markets.append(LateChanges(history, free_undo=self._settings.free_undo))
+        return history
+
+    def _no_segments(self, live: MarketReplica) -> Segments:
+        return Segments(live.revision.market, owner=self._owner, windows=self.windows)
+
+    # ---------------------------------------------------------------- entries
+
+    def resume(self, log: AuthorLog) -> Iterator[list[Entry]]:
+        """Pass a log that a store has packed to the backlogs. Yields its entries in runs."""
+        self.is_old, self.tidy_at = True, 0
+        backlogs = {late.live.index: late.backlog for late in self._markets}
+        for entries in fill_backlogs(backlogs, log, range(log.length), self._table):
+            if log.author == self._owner:
+                self.own_calls.add(entries)
+            yield entries
+        for late in self._markets:
+            late.use(late.backlog)
+            self._note(late)
+
+    def tidy(self, dirty: Iterable[int], *, commands: int, entries: int, local_ms: int) -> None:
+        """Pack old entries, and the pending ones that have piled up in the ``dirty`` markets. The
+        counts are those of the whole replica.
+        """
+        self.tidy_at = commands + entries + self.windows.tidy
+        self.is_old |= max(commands, entries) > self.windows.young
+        if not self.is_old:
+            return
+        self.set_aside(dirty, local_ms)
+        below_hlc = hlc_at(max(0, local_ms - self.windows.recent_ms))
+        for author in list(self.growing):
+            log, limit = self._logs[author], self._delivery.applied_length(author)
+            packed = log.pack(
+                limit=limit, below_hlc=below_hlc, kept_bytes=self.windows.recent_bytes
+            )
+            if author == self._owner:
+                self.own_calls.add(packed)
+            if log.packed_length == log.length:
+                del self.growing[author]
+        for _ in range(min(TIDIED_MARKETS, len(self._markets))):
+            self._next_tidied = (self._next_tidied + 1) % len(self._markets)
+            self._to_visit[self._next_tidied] = None
+
+    def void(self, key: MergeKey) -> None:
+        """Void a delivered entry and its successors, in all markets."""
+        for late in self._markets:
+            late.void(key)
+            self._note(late)
+
+    def set_aside(self, dirty: Iterable[int], local_ms: int, *, at_once: bool = False) -> None:
+        """Leave only those changes pending that these markets can apply in place. With ``at_once``,
+        no entry needs to bypass a backlog, since its replay follows in the same step.
+        """
+        for index in dirty:
+            late = self._markets[index]
+            if at_once and not late.fits_in_place():
+                late.set_all_aside()
+            self._set_aside(late, local_ms)
+            self._to_visit[index] = None
+
+    def _set_aside(self, late: LateChanges, local_ms: int) -> None:
+        late.set_aside(self._deferrals.writer, local_ms)
+        self._note(late)
+
+    def _note(self, late: LateChanges) -> None:
+        if late.is_waiting:
+            self._waiting[late] = None
+        elif late in self._waiting:
+            del self._waiting[late]
+            self._deferrals.on_applied(late)
+
+    # ---------------------------------------------------------------- replays
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a market has a backlog, or a repair is not reported yet."""
+        return bool(self._waiting or self._repairs)
+
+    @property
+    def is_replaying(self) -> bool:
+        return any(late.is_replaying for late in self._waiting)
+
+    def is_replaying_since(self, began_us: int) -> bool:
+        """Return whether a replay is running that had begun by this time."""
+        return any(late.is_replaying and late.began_us <= began_us for late in self._waiting)
+
+    def is_voiding(self, author: PeerId) -> bool:
+        """Return whether a book may still have void entries of this author."""
+        return any(author in late.backlog.voids for late in self._waiting)
+
+    def due_times_us(self) -> list[int]:
+        """Return the times at which ``follow`` may have something to do."""
+        idle = [late for late in self._waiting if not late.is_replaying]
+        return [0] if self._repairs else [*map(self._deferrals.due_us, idle)]
+
+    def follow(self, moment: Moment, *, at_once: bool) -> list[Update]:
+        """Begin the replays that need not wait, and pack the markets that are due. With
+        ``at_once``, complete all replays. Call this after the live markets have applied entries.
+        """
+        updates, self._repairs = self._repairs, []
+        for late in list(self._waiting):
+            updates += self._replay(late, moment, at_once=at_once or late.holds_own_entry)
+        visited, self._to_visit = self._to_visit, {}
+        updates += [self._pack(self._markets[index], moment) for index in visited]
+        return [update for update in updates if update is not None]
+
+    def step(self, moment: Moment) -> list[Update]:
+        """Advance one running replay by a short step. The markets take turns."""
+        late = next((late for late in self._waiting if late.is_replaying), None)
+        if late is None:
+            return []
+        self._waiting[late] = self._waiting.pop(late)
+        return [update for update in self._step(late, moment) if update is not None]
+
+    def finish_replays(self, moment: Moment) -> list[Update]:
+        """Complete the running replays, and merge what has come too late for them."""
+        updates: list[Update | None] = []
+        for late in [late for late in self._waiting if late.is_replaying]:
+            updates += self._replay(late, moment, at_once=True)
+        return [update for update in updates if update is not None]
+
+    def _replay(self, late: LateChanges, moment: Moment, *, at_once: bool) -> list[Update | None]:
+        updates: list[Update | None] = []
+        while late.is_waiting:
+            is_short = False
+            if not late.is_replaying:
+                if not at_once and self._deferrals.defer(late, moment.now_us):
+                    break
+                self._deferrals.hold(late, moment.now_us)
+                is_short = late.begin(moment.now_us, watched=moment.watched)
+            if not (at_once or is_short):
+                break
+            while late.is_replaying:
+                updates += self._step(late, moment)
+        return updates
+
+    def _step(self, late: LateChanges, moment: Moment) -> list[Update | None]:
+        self._set_aside(late, moment.local_ms)
+        is_deep = late.needs_deep_replay
+        try:
+            if not late.advance(watched=moment.watched):
+                return []
+            self._set_aside(late, moment.local_ms)
+            update = late.swap(watched=moment.watched, record_from=moment.record_from)
+        except Exception as error:
+            if late.has_failed:
+                raise  # a bug rather than corrupt memory
+            late.has_failed = True
+            self._guard.record(late.live, error)
+            return [self._rebuild(late.live)]
+        self._deferrals.on_applied(late)
+        self._note(late)
+        if late.is_waiting:
+            self._deferrals.hold(late, late.began_us)
+        if is_deep:
+            self._deferrals.uncharged[late.live] = late.began_us
+        self._on_replayed(late.live)
+        return [update, self._pack(late, moment)]
+
+    def _pack(self, late: LateChanges, moment: Moment) -> Update | None:
+        history = late.history
+        position = history.packable_position(moment.local_ms, market_count=len(self._markets))
+        if position is None or late.is_replaying:
+            return None
+        try:
+            return history.pack(position, watched=moment.watched)
+        except Exception as error:
+            return self._guard.recover(late.live, error, watched=moment.watched)
+
+    # ---------------------------------------------------------------- rechecks and repairs
+
+    def rechecks(self, of_engines: Sequence[BookRecheck], below_hlc: int) -> list[Recheck]:
+        """Return the rechecks at a cut, given those that would cover only the live engines."""
+        packed = [late.history for late in self._markets if late.live.unsealed_past]
+        if not packed:
+            return [*of_engines]
+        lengths = {
+            author: min(log.length_below(below_hlc), self._delivery.applied_length(author))
+            for author, log in self._logs.items()
+        }
+        logs = LogsAtCut(self._logs, lengths, self._table, packed)
+        return [
+            PackedRecheck(late.history, recheck.suspect, logs)
+            if late.history in packed
+            else recheck
+            for late, recheck in zip(self._markets, of_engines, strict=True)
+        ]
+
+    def adopt(self, recheck: PackedRecheck) -> Update | None:
+        """Repair a market with the segments that a recheck has built from the logs."""
+        late = self._markets[recheck.market.index]
+        return self._repair(late, recheck.segments, recheck.logs.lengths)
+
+    def _rebuild(self, live: MarketReplica) -> Update | None:
+        return self._repair(self._markets[live.index], self._no_segments(live), {})
+
+    def _repair_for_read(self, live: MarketReplica, error: Exception) -> None:
+        self._guard.record(live, error)
+        self._repairs.append(self._rebuild(live))
+        self.on_repair()
+
+    def _repair(
+        self, late: LateChanges, sound: Segments, lengths: Mapping[PeerId, int]
+    ) -> Update | None:
+        """Give a market the ``sound`` segments, which cover each log up to its length."""
+        if late.live.order.has_changed:
+            late.set_all_aside()
+            late.holds_own_entry |= self._deferrals.writer in late.backlog.first_seqs
+        missing = {
+            log: range(lengths.get(author, 0), self._delivery.applied_length(author))
+            for author, log in self._logs.items()
+        }
+        update = repair(late, sound, missing, self._table, watched=self._is_watched())
+        self._note(late)
+        return update

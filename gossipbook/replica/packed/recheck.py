@@ -1,0 +1,115 @@
+"""The recheck of a packed market, which trusts nothing but the logs in the end.
+
+It first replays the live engine from its snapshot, which finds most corruption at once. If the two
+agree, the fault may have been packed already. All commands before the cut are then read from the
+logs, and matched in new segments. A repair adopts those.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import accumulate
+
+from gossipbook.book.digest import MarketDigest
+from gossipbook.identity import PeerId
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.replica.divergence.book_recheck import (
+    MARKET_COST_US,
+    BookRecheck,
+    Damage,
+    damage_between,
+    have_same_trades,
+)
+from gossipbook.replica.market import CorruptHistory
+from gossipbook.replica.packed.backlog import Backlog, BacklogReader
+from gossipbook.replica.packed.from_logs import fill_backlogs
+from gossipbook.replica.packed.history import PackedHistory
+from gossipbook.replica.packed.replay import SegmentWriter
+from gossipbook.replica.packed.rows import END, START
+from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.revisions.market_table import MarketTable
+
+COMMAND_COST_US = 20
+"""The estimated time to read a command from a page, and to match and pack it."""
+
+
+class LogsAtCut:
+    """The commands in the first entries of each log, read once for the rechecks of all markets."""
+
+    def __init__(
+        self,
+        logs: Mapping[PeerId, AuthorLog],
+        lengths: Mapping[PeerId, int],
+        table: MarketTable,
+        histories: Sequence[PackedHistory],
+    ) -> None:
+        self._logs = logs
+        self.lengths = lengths
+        self.backlogs = {
+            history.live.index: Backlog(history.segments.windows.chunk) for history in histories
+        }
+        self.steps = self._read(table)
+
+    def _read(self, table: MarketTable) -> Iterator[int]:
+        for author, length in self.lengths.items():
+            for entries in fill_backlogs(self.backlogs, self._logs[author], range(length), table):
+                yield sum([max(len(entry.payload) // 8, 2) for entry in entries])
+
+    @property
+    def is_cut_by_fork(self) -> bool:
+        return any(self._logs[author].length < length for author, length in self.lengths.items())
+
+
+class PackedRecheck:
+    """A ``Recheck`` of one market, whose digest at the cut is ``suspect``."""
+
+    def __init__(self, history: PackedHistory, suspect: MarketDigest, logs: LogsAtCut) -> None:
+        self.market = live = history.live
+        self.logs = logs
+        self.of_live_engine = BookRecheck(live, [*live.order], live.engine.digest())
+        self.is_from_logs = False
+        """Whether the live engine has passed, so that the result is that of the logs."""
+        old = history.segments
+        self._writer = SegmentWriter(Segments(old.market, owner=old.owner, windows=old.windows))
+        self._suspect = suspect
+        self._steps = self._run()
+
+    @property
+    def segments(self) -> Segments:
+        """The history up to the cut, once the logs have been replayed."""
+        return self._writer.segments
+
+    def step(self, command_count: int) -> bool:
+        if not self.is_from_logs:
+            with suppress(CorruptHistory):
+                if not self.of_live_engine.step(command_count):
+                    return False
+                if self.of_live_engine.damage() and not self.of_live_engine.is_outdated:
+                    return True
+            self.is_from_logs = True
+            return False
+        return all(spent < command_count for spent in accumulate(self._steps))
+
+    def _run(self) -> Iterator[int]:
+        yield from self.logs.steps
+        reader = BacklogReader(self.logs.backlogs.pop(self.market.index))
+        reader.admit(START)
+        while reader.remaining_count:
+            rows, _ = reader.take(END, self._writer.size)
+            yield from self._writer.write(rows)
+
+    @property
+    def cost_us(self) -> int:
+        return MARKET_COST_US + COMMAND_COST_US * self.segments.command_count
+
+    @property
+    def has_same_trades(self) -> bool:
+        if not self.is_from_logs:
+            return self.of_live_engine.has_same_trades
+        return have_same_trades(self._suspect.totals, self._writer.engine.totals)
+
+    def damage(self) -> Damage | None:
+        if not self.is_from_logs:
+            return self.of_live_engine.damage()
+        if self.logs.is_cut_by_fork:
+            return None  # the cut had other entries
+        return damage_between(self._suspect, self._writer.engine.digest())

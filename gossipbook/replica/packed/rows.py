@@ -1,0 +1,130 @@
+"""Rows: commands with their timestamps. Rows sort in merge order, and pack into bytes."""
+
+import zlib
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, chain, groupby, islice, repeat
+from operator import sub
+from typing import Any, TypeAlias
+
+import cbor2
+
+from gossipbook.book.level import Key
+from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
+from gossipbook.replica.market import CorruptHistory
+from gossipbook.replica.revisions.market_table import Revision
+
+Row: TypeAlias = tuple[int, Key, Instruction]
+"""(effective hlc, key, command)"""
+
+START: MergeKey = (-1, PeerId(b""), 0)
+END: MergeKey = (1 << 64, PeerId(b""), 0)
+"""Merge keys before and after those of all entries."""
+
+_KINDS = {len(kind._fields): kind for kind in (Placement, Cancellation, Replacement)}
+_SEQ_MASK = (1 << 32) - 1  # no memory holds a longer log
+
+
+def key_of(row: Row) -> MergeKey:
+    hlc, (author, seq, _), _ = row
+    return hlc, author, seq
+
+
+def before(key: MergeKey) -> Any:
+    """Return a value that sorts just before the rows of the entry with this key."""
+    hlc, author, seq = key
+    return hlc, (author, seq, -1)
+
+
+def after(key: MergeKey) -> Any:
+    """Return a value that sorts just after the rows of the entry with this key."""
+    hlc, author, seq = key
+    return hlc, (author, seq, MAX_COMMANDS)
+
+
+def count_through(rows: Sequence[Row], key: MergeKey) -> int:
+    """Return the number of sorted rows up to and including the entry with this key."""
+    return bisect_left(rows, after(key))
+
+
+def split(rows: list[Row], size: int) -> Iterator[list[Row]]:
+    """Split sorted rows between entries, into even pieces of about ``size`` to twice that."""
+    length = -(-len(rows) // max(1, len(rows) // size))
+    start = 0
+    while start < len(rows):
+        end = count_through(rows, key_of(rows[min(start + length, len(rows)) - 1]))
+        yield rows[start:end]
+        start = end
+
+
+def rows_of(entries: Iterable[Entry], revision: Revision) -> list[Row]:
+    """Return one market's rows in these decoded entries."""
+    commands_in = revision.commands_in
+    return [
+        (hlc, key, command)
+        for entry in entries
+        for hlc in [entry.effective_hlc]
+        for key, command in commands_in(entry.decoded)
+    ]
+
+
+def entries_of(rows: Iterable[Row], revision: Revision) -> list[Entry]:
+    """Return stand-ins for the entries of these rows, with only what a live market reads."""
+    entries = []
+    for merge_key, group in groupby(rows, key_of):
+        hlc, author, seq = merge_key
+        entry = Entry(
+            author=author,
+            seq=seq,
+            prev=NO_ENTRY,
+            hlc=hlc,
+            kind=KIND_COMMANDS,
+            names=(),
+            payload=b"",
+            signature=b"",
+            entry_id=NO_ENTRY,
+        )
+        entry.merge_key = merge_key
+        entry.decoded = ((revision.number, tuple([row[1:] for row in group])),)
+        entries.append(entry)
+    return entries
+
+
+def pack_rows(rows: Sequence[Row], numbers: Mapping[PeerId, int]) -> bytes:
+    """Pack at least one row. ``numbers`` has each author's index in a table."""
+    hlcs, keys, commands = zip(*rows, strict=True)
+    gaps = [*map(sub, hlcs, (0, *hlcs))]
+    lengths = bytes(map(len, commands))
+    return pack([gaps, key_codes(keys, numbers), lengths, [*chain.from_iterable(commands)]])
+
+
+def unpack_rows(data: bytes, authors: Sequence[PeerId]) -> list[Row]:
+    """Return the rows that were packed with this table of authors. Raises CorruptHistory."""
+    gaps, codes, lengths, fields = unpack(data)
+    kinds: Iterator[Any] = map(_KINDS.__getitem__, lengths)
+    commands = map(tuple.__new__, kinds, map(islice, repeat(iter(fields)), lengths))
+    return [*zip(accumulate(gaps), keys_of(codes, authors), commands, strict=True)]
+
+
+def key_codes(keys: Iterable[Key], numbers: Mapping[PeerId, int]) -> list[int]:
+    """Return an integer for each key."""
+    return [numbers[author] << 40 | seq << 8 | index for author, seq, index in keys]
+
+
+def keys_of(codes: Iterable[int], authors: Sequence[PeerId]) -> list[Key]:
+    return [(authors[code >> 40], code >> 8 & _SEQ_MASK, code & 255) for code in codes]
+
+
+def pack(value: object) -> bytes:
+    """Return lists of integers and bytes in compressed form, which includes a checksum."""
+    return zlib.compress(cbor2.dumps(value), 1)
+
+
+def unpack(data: bytes) -> Any:
+    """Return the value that was given to ``pack``. Raises CorruptHistory."""
+    try:
+        return cbor2.loads(zlib.decompress(data))
+    except zlib.error as error:
+        raise CorruptHistory(f"packed history fails its checksum ({error})") from None

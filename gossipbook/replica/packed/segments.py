@@ -1,0 +1,169 @@
+"""The packed part of a market's history: its segments, the state after them, and an index."""
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Generator, Iterator, Sequence
+from copy import copy
+from functools import partial
+from operator import attrgetter
+from typing import NamedTuple
+
+from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.handoff import Past
+from gossipbook.book.level import Key
+from gossipbook.book.matching import MatchingEngine
+from gossipbook.genesis import Market
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import MergeKey
+from gossipbook.replica.market import UnsealedPast
+from gossipbook.replica.packed.rows import Row, pack, unpack
+from gossipbook.replica.packed.segment import RESTING, Segment, pack_segment
+from gossipbook.replica.packed.windows import Windows
+from gossipbook.replica.trade_sums import NOTHING, add_totals
+
+_NO_SNAPSHOT = pack(b"")
+
+
+class Visit(NamedTuple):
+    """A segment that concerns an author."""
+
+    segment: Segment
+    length: int
+    """The seq after the author's last command in this segment or an earlier one."""
+    has_traded: bool
+
+
+class Segments:
+    """A market's segments, oldest first. Methods that decode raise CorruptHistory."""
+
+    def __init__(self, market: Market, *, owner: PeerId | None, windows: Windows) -> None:
+        self.market = market
+        self.owner = owner
+        self.windows = windows
+        self.all: list[Segment] = []
+        self.traded: dict[PeerId, AuthorTotals] = {}
+        self._snapshot = _NO_SNAPSHOT
+        self._outcomes = b""
+        # Each author's visits, as length << 32 | segment number << 1 | has traded. Copies of this
+        # object share the arrays, so none is ever changed.
+        self._visits: dict[PeerId, array[int]] = {}
+
+    @property
+    def last_key(self) -> MergeKey | None:
+        return self.all[-1].last_key if self.all else None
+
+    @property
+    def command_count(self) -> int:
+        return self.all[-1].end if self.all else 0
+
+    def first_reaching(self, key: MergeKey) -> int:
+        """Return the number of the segments that lie wholly before this key."""
+        return bisect_left(self.all, key, key=attrgetter("last_key"))
+
+    # ---------------------------------------------------------------- building
+
+    @property
+    def as_past(self) -> UnsealedPast:
+        """What a live market knows of the present segments."""
+        return UnsealedPast(
+            self.last_key, partial(_engine, self.market, self._snapshot, self._past)
+        )
+
+    @property
+    def _past(self) -> Past:
+        return Past(self._outcomes, self._closed_state)
+
+    def size_after(self, engine: MatchingEngine) -> int:
+        """Return the size for a segment that begins where this engine does."""
+        return max(self.windows.segment, self.windows.per_resting * engine.first_position)
+
+    def append(
+        self, engine: MatchingEngine, rows: Sequence[Row], same: Segment | None = None
+    ) -> MatchingEngine:
+        """Pack the next segment, and return the engine that follows it. ``same`` is as for
+        ``pack_segment``. Of ``engine``, which has applied ``rows``, only the history stays.
+
+        Raises an exception, and changes nothing, if the book is corrupt.
+        """
+        segment = pack_segment(
+            engine,
+            rows,
+            snapshot=self._snapshot,
+            owner=self.owner,
+            sparse=self.windows.sparse,
+            same=same,
+        )
+        snapshot, successor = engine.rotate()
+        engine.retire(is_final=False)
+        for author, last_seq, traded in segment.accounts():
+            length = max(last_seq + 1, self.length_of(author))
+            visit = length << 32 | len(self.all) << 1 | (traded != NOTHING)
+            self._visits[author] = self._visits.get(author, array("Q")) + array("Q", [visit])
+            self._add_traded(author, traded, 1)
+        self.all.append(segment)
+        self._snapshot = pack(snapshot)
+        self._outcomes += engine.outcome_codes()
+        successor.past = self._past
+        return successor
+
+    def prefix(self, count: int) -> Generator[int, None, "Segments"]:
+        """Return a copy with the first ``count`` segments. Yields the work of each step."""
+        kept = copy(self)
+        kept.all, kept.traded, kept._visits = self.all[:count], {**self.traded}, {**self._visits}
+        for segment in reversed(self.all[count:]):
+            kept._snapshot = segment.snapshot
+            for author, _, traded in segment.accounts():
+                kept._visits[author] = kept._visits[author][:-1]
+                kept._add_traded(author, traded, -1)
+            yield len(segment.authors)
+        kept._outcomes = self._outcomes[: kept.command_count]
+        return kept
+
+    def _add_traded(self, author: PeerId, traded: AuthorTotals, sign: int) -> None:
+        if traded != NOTHING:
+            self.traded[author] = add_totals(self.traded.get(author, NOTHING), traded, sign)
+
+    # ---------------------------------------------------------------- finding commands and orders
+
+    def length_of(self, author: PeerId) -> int:
+        """Return the seq after an author's last packed command, or 0."""
+        visits = self._visits.get(author)
+        return visits[-1] >> 32 if visits else 0
+
+    def visits_of(self, author: PeerId) -> Iterator[Visit]:
+        """Yield the segments that concern an author, newest first."""
+        for visit in reversed(self._visits.get(author, ())):
+            yield Visit(self._segment_of(visit), visit >> 32, visit & 1 == 1)
+
+    def with_command(self, key: Key) -> Segment | None:
+        """Return the only segment that can have this command, if there is one."""
+        author, seq, _ = key
+        visits = self._visits.get(author, ())
+        at = bisect_left(visits, seq + 1 << 32)
+        return self._segment_of(visits[at]) if at < len(visits) else None
+
+    def with_closing(self, key: Key) -> Segment | None:
+        """Return the only segment in which this order can have closed, or been rejected."""
+        author, seq, _ = key
+        visits = self._visits.get(author, ())
+
+        def is_gone(visit: int) -> bool:
+            return self._segment_of(visit).fate_of(key) != RESTING
+
+        at = bisect_left(visits, seq + 1 << 32)
+        if at < len(visits) and not is_gone(visits[at]):
+            at = bisect_left(visits, True, lo=at + 1, key=is_gone)
+        return self._segment_of(visits[at]) if at < len(visits) else None
+
+    def _closed_state(self, key: Key) -> int | None:
+        segment = self.with_closing(key)
+        return None if segment is None else segment.fate_of(key)
+
+    def _segment_of(self, visit: int) -> Segment:
+        return self.all[(visit & 0xFFFF_FFFF) >> 1]
+
+
+def _engine(market: Market, snapshot: bytes, past: Past) -> MatchingEngine:
+    engine = MatchingEngine(market, begin=unpack(snapshot))
+    engine.past = past
+    return engine

@@ -1,0 +1,48 @@
+"""The sizes at which history is packed. They affect a replica's cost, but never its results."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Windows:
+    """Sizes in commands, unless their names say otherwise."""
+
+    young: int = 8_192
+    """A replica packs nothing until it has had more commands or entries than this."""
+    in_place: int = 4_096
+    """The most that one step rolls back and applies in a live engine."""
+    kept: int = 1_024
+    """What the live engine of a busy market keeps, so that slightly late orders stay cheap."""
+    least_kept: int = 16
+    """Quiet markets share ``kept``, but each keeps this many."""
+    segment: int = 2_048
+    """The size of the segments that a replay builds."""
+    per_resting: int = 3
+    per_kept: int = 5
+    """A segment has this many commands for each resting order, and for each command that the live
+    engine keeps. Snapshots, and applying the kept commands again, then cost little per command.
+    """
+    step: int = 1_024
+    """The work of one step of a replay."""
+    chunk: int = 128
+    """The unit in which a backlog is packed. A replay holds one for each author in decoded form."""
+    tidy: int = 1_024
+    """The number of new commands and entries after which logs and waiting entries are packed."""
+    recent_ms: int = 70_000
+    """Entries stay decoded for as long as peers compare the cuts between them."""
+    recent_bytes: int = 262_144
+    """The most that stays decoded of one log, however recent it is."""
+    in_flight_ms: int = 1_000
+    """Orders in transit may precede the commands of this period. A live engine keeps them too, up
+    to twice ``kept``.
+    """
+    decoded: int = 32_768
+    """The size of the decoded segments that a replica keeps for reads."""
+    sparse: int = 128
+    """A segment has an excerpt of whatever occurs at most once in this many commands."""
+    store_bytes: int = 1_048_576
+    """A larger store is packed while it is read."""
+
+
+CURRENT = Windows()
+"""The sizes for new replicas. Tests replace them, so that short histories are packed too."""
