@@ -44,6 +44,11 @@ class Page(NamedTuple):
     def is_full(self) -> bool:
         return self.end - self.first >= PAGE_ENTRIES or len(self.body) >= PAGE_BYTES
 
+    @property
+    def cost(self) -> int:
+        """The time to decode this page, as a number of small entries."""
+        return self.end - self.first + len(self.body) // 1_024
+
     def with_entries(self, entries: Sequence[Entry]) -> "Page":
         """Return this page with the entries that follow it."""
         fields: list[Any] = []

@@ -17,16 +17,25 @@ from gossipbook.replica.packed.segment import Segment
 MAX_ROUNDS = 4
 """How often a replay may replace the segments before the rest is built in one step."""
 
+MAX_TURN_S = 0.1
+"""A turn lasts as long as the other tasks have just run, up to this, so that they cannot stretch
+the call much.
+"""
+
 
 async def histories_in_steps(driver: Driver, symbols: Sequence[str]) -> list[Update]:
     """Return the history of each market, as of the call's end. Cancellation has no side effects."""
     histories = [driver.protocol.replica.history(symbol) for symbol in symbols]
     packed = [history for history in histories if isinstance(history, PackedHistory)]
     built: dict[Segment, list[Event]] = {}
+    turn_ends_s = trio.current_time()
     for _ in range(MAX_ROUNDS):
         for history in packed:
             for _ in history.build_events(built):
-                await trio.lowlevel.checkpoint()
+                if (yielded_s := trio.current_time()) >= turn_ends_s:
+                    await trio.lowlevel.checkpoint()
+                    now_s = trio.current_time()
+                    turn_ends_s = now_s + min(now_s - yielded_s, MAX_TURN_S)
         driver.apply_pending()
         built = {
             segment: built[segment]

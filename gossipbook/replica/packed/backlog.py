@@ -68,12 +68,14 @@ class Backlog:
 class BacklogReader:
     """Reads a backlog in merge order, without changing it. Methods raise CorruptHistory.
 
-    Rows that are added meanwhile are read too, unless the reader has passed their place. Those, and
-    later forks, are left for the next replay, so that nobody can make this one start again.
+    Up to ``spare_count`` rows that are added meanwhile are read too, unless the reader has passed
+    their place. The others, and later forks, are left for the next replay. So nobody can make this
+    one start again, or keep it from ending.
     """
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, backlog: Backlog, spare_count: int = 0) -> None:
         self._backlog = backlog
+        self._room = backlog.row_count + spare_count
         self.voids = dict(backlog.voids)
         self.remaining_count = 0
         """The number of rows that were admitted, and are not taken yet."""
@@ -84,11 +86,12 @@ class BacklogReader:
     def admit(self, cursor: MergeKey) -> None:
         """Look at the new rows. The replay has passed the entries up to ``cursor``."""
         for chunk in self._backlog.chunks[self._seen_count :]:
-            if chunk.first <= cursor or self._missed.concerns(chunk.first[1]):
+            if chunk.first <= cursor or self._room <= 0 or self._missed.concerns(chunk.first[1]):
                 self._missed.add_chunk(chunk)
             else:
                 heappush(self._heap, (before(chunk.first), chunk.rows()))
                 self.remaining_count += chunk.row_count
+                self._room -= chunk.row_count
         self._seen_count = len(self._backlog.chunks)
 
     def take(self, until: MergeKey, limit: int) -> tuple[list[Row], bool]:

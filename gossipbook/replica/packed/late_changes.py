@@ -12,6 +12,12 @@ from gossipbook.replica.packed.rows import START, rows_of
 WORK_PER_NEW_COMMAND = 8
 """What a replay adds to a step for each new command in the live engine, so that it catches up."""
 
+US_PER_WORK = 12
+MAX_EXTRA_STEPS = 12
+"""A step also grows with the time since the previous one, so that a replay gets about a quarter of
+an event loop that other tasks block. It grows by this many usual steps at most.
+"""
+
 
 class LateChanges:
     """The backlog and the running replay of one market. To ``Deferrals``, it is ``Waiting``."""
@@ -26,6 +32,7 @@ class LateChanges:
         self.backlog = Backlog(self._windows.chunk)
         self._replay: Replay | None = None
         self._live_position = 0  # at the replay's previous step
+        self._stepped_us = 0
         self.began_us = 0
         """When the latest replay began."""
         self.holds_own_entry = False
@@ -145,7 +152,7 @@ class LateChanges:
 
     def begin(self, now_us: int, *, watched: bool) -> bool:
         """Begin the replay of the backlog, and return whether it is short enough for one step."""
-        self.began_us = now_us
+        self.began_us = self._stepped_us = now_us
         return self._start(watched).size + self.waiting_count <= self._windows.in_place
 
     def _start(self, watched: bool) -> Replay:
@@ -153,7 +160,7 @@ class LateChanges:
         self._live_position = self.live.engine.position
         return self._replay
 
-    def advance(self, *, watched: bool) -> bool:
+    def advance(self, now_us: int, *, watched: bool) -> bool:
         """Do one step of the replay, and return whether it is ready for ``swap``."""
         replay, position = self._replay, self.live.engine.position
         assert replay is not None, "no replay is running"
@@ -161,7 +168,10 @@ class LateChanges:
         if is_repaired or (watched and replay.changes is None):  # or a subscriber has come
             replay = self._start(watched)
         new_count, self._live_position = max(0, position - self._live_position), position
-        return replay.advance(self._windows.step + WORK_PER_NEW_COMMAND * new_count)
+        waited_us, self._stepped_us = max(0, now_us - self._stepped_us), now_us
+        step = self._windows.step
+        extra = min(waited_us // US_PER_WORK, MAX_EXTRA_STEPS * step)
+        return replay.advance(step + extra + WORK_PER_NEW_COMMAND * new_count)
 
     def swap(self, *, watched: bool, record_from: int) -> Update | None:
         """End a replay that is ready. Pending changes before its cursor must be set aside."""

@@ -220,8 +220,10 @@ class Packer:
     def _step(self, late: LateChanges, moment: Moment) -> list[Update | None]:
         self._set_aside(late, moment.local_ms)
         is_deep = late.needs_deep_replay
+        if is_deep:
+            self._deferrals.on_step(late.live, is_last=False)
         try:
-            if not late.advance(watched=moment.watched):
+            if not late.advance(moment.now_us, watched=moment.watched):
                 return []
             self._set_aside(late, moment.local_ms)
             update = late.swap(watched=moment.watched, record_from=moment.record_from)
@@ -236,7 +238,7 @@ class Packer:
         if late.is_waiting:
             self._deferrals.hold(late, late.began_us)
         if is_deep:
-            self._deferrals.uncharged[late.live] = late.began_us
+            self._deferrals.on_step(late.live, is_last=True)
         self._on_replayed(late.live)
         return [update, self._pack(late, moment)]
 

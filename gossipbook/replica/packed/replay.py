@@ -81,7 +81,6 @@ class Replay:
         assert backlog.mark is not None, "there is nothing to replay"
         self._history = history
         self._live = history.live
-        self._reader = BacklogReader(backlog)
         self.generation = history.live.generation
         """The live engine that the replay reads. It is void once the market has another."""
         self.changes = Changes([], []) if compares else None
@@ -92,6 +91,7 @@ class Replay:
         self.cursor = old[kept_count - 1].last_key if kept_count else START
         self.size = history.command_count - (old[kept_count - 1].end if kept_count else 0)
         """The number of old commands that the replay matches again."""
+        self._reader = BacklogReader(backlog, spare_count=self.size + backlog.row_count)
         self._steps = self._run(kept_count)
 
     def advance(self, work: int) -> bool:
