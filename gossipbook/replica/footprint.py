@@ -11,6 +11,8 @@ ENTRY_BYTES = 600
 """An entry with its id and its place in the merge order, beyond its size on the wire."""
 LOG_BYTES = 1_200
 """An author's log, head and totals."""
+PACKED_LOG_BYTES = 700
+"""What a log with pages takes besides, with its author's place in the index of segments."""
 PACKED_COMMAND_BYTES = 30
 """A command in a segment, with its results and its share of the snapshot."""
 PACKED_ENTRY_BYTES = 10
@@ -31,5 +33,7 @@ def unsealed_bytes(replica: Replica) -> int:
         if entry_count := log.length - log.sealed_length:
             packed_count = log.packed_length
             total += LOG_BYTES + log.size_from(log.sealed_length)
+            if packed_count:
+                total += PACKED_LOG_BYTES
             total += ENTRY_BYTES * (entry_count - packed_count) + PACKED_ENTRY_BYTES * packed_count
     return total
