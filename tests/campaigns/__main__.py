@@ -34,7 +34,7 @@ FIRST_SEED = 1_000
 MAX_FAILURES_IN_A_ROW = 5
 """So many probably have one cause, with which a release run would never reach its count."""
 OWN_OPTIONS = {
-    "size": (int, "schedules, black-box: schedules per seed; autopilot, open: first peers"),
+    "size": (int, "schedules, black-box, fuzz-tiny: cases per seed; autopilot, open: first peers"),
     "shrink": (int, "black-box, byzantine: 0 reports a failing case as it was drawn"),
     "only": (
         str,
@@ -200,8 +200,8 @@ def write_json(path: Path, value: object) -> None:
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
-    rows = [f"  {name:16} {campaign.summary}" for name, campaign in CAMPAIGNS.items()]
-    rows += [f"  {name:16} all of the above up to {[*group][-1]}" for name, group in GROUPS.items()]
+    rows = [f"  {name:18} {campaign.summary}" for name, campaign in CAMPAIGNS.items()]
+    rows += [f"  {name:18} all of the above up to {[*group][-1]}" for name, group in GROUPS.items()]
     parser = argparse.ArgumentParser(
         PROGRAM,
         description="\n".join([__doc__, *rows]),

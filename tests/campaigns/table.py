@@ -2,6 +2,9 @@
 
 A campaign is a function from a seed to counts, which raises if a guarantee fails. Its keyword
 parameters name the options of ``python -m tests.campaigns`` that it takes.
+
+A campaign that has networks without witnesses also has a row ``NAME-tiny``. That plays only such
+networks, with the tiny windows of ``support/tiny_windows.py``, so that they pack their history.
 """
 
 from collections import Counter
@@ -21,8 +24,10 @@ class Campaign(NamedTuple):
         return resolve_name(f"campaigns.{self.function}")
 
 
+TINY_SUMMARY = "the same without witnesses, and with tiny windows"
 SIMULATOR = {
     "schedules": Campaign("simulated.schedules:play_schedules", "100 fault schedules per seed"),
+    "schedules-tiny": Campaign("simulated.schedules:play_tiny", TINY_SUMMARY),
     "witnesses": Campaign("simulated.witnesses:play_scenario", "Byzantine and failing witnesses"),
     "members": Campaign("simulated.witnesses:play_changing_scenario", "changing members"),
     "lost-stores": Campaign("simulated.witnesses:play_store_loss_scenario", "forgotten votes"),
@@ -32,6 +37,7 @@ SIMULATOR = {
 }
 IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
+    "black-box-tiny": Campaign("blackbox.run:play_tiny", TINY_SUMMARY),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
     "black-box-markets": Campaign("blackbox.round_markets:play_cases", "50 with a market a round"),
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
@@ -41,17 +47,24 @@ IN_PROCESS = SIMULATOR | {
     ),
     "autopilot": Campaign("autopilot.campaign:play_story", "volunteers come and go, for days"),
     "open": Campaign("open.campaign:play_life", "an open network outlives its first peers"),
+    "open-tiny": Campaign("open.campaign:play_tiny", TINY_SUMMARY),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
     "requests": Campaign("byzantine.requester:play_seed", "a member floods the autopilot"),
 }
 CAMPAIGNS = IN_PROCESS | {
     "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),
+    "measures-tiny": Campaign("measures.campaign:play_tiny", TINY_SUMMARY),
     "differential": Campaign("differential.campaign:play_seed", "a program on three releases"),
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
+    "fuzz-tiny": Campaign("fuzz.packing:play_tiny", "20 drawn scripts per seed, with tiny windows"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
+    "crash-tiny": Campaign("crash.campaign:play_tiny_trial", TINY_SUMMARY, "kills"),
     "crash-scripts": Campaign("crash.campaign:play_scripts", "20 seeds fail every disk call"),
+    "crash-scripts-tiny": Campaign("crash.campaign:play_tiny_scripts", TINY_SUMMARY),
     "stops": Campaign("stops.campaign:play_sweep", "each step of a start or a command is stopped"),
+    "stops-tiny": Campaign("stops.campaign:play_tiny", TINY_SUMMARY),
     "network": Campaign("e2e.year:play_network", "five processes under link faults and kills"),
+    "network-tiny": Campaign("e2e.year:play_tiny_network", TINY_SUMMARY),
     "year": Campaign("e2e.year:play_year", "an upgrade, then incidents that need an operator"),
 }
 GROUPS = {"simulator": SIMULATOR, "in-process": IN_PROCESS}
@@ -69,6 +82,14 @@ RELEASE_OPTIONS = {
     "schedules": "--count 1 --size 25",
     "black-box": "--count 1 --size 40",  # with fewer than 25 cases, none has a runaway bot
     **{name: "--count 1 --size 10" for name in CAMPAIGNS if name.startswith("black-box-")},
+    # Three seeds have all sizes of tiny windows.
+    "schedules-tiny": "--count 3 --size 10",
+    "black-box-tiny": "--count 3 --size 10",
+    "open-tiny": "--minutes 3",
+    "measures-tiny": "--minutes 1",
+    "fuzz-tiny": "--minutes 1",
+    "crash-tiny": "--count 60",
+    "network-tiny": "--minutes 1",
 }
 """How much of a campaign the release check plays. One that is not listed gets the usual options.
 Any time limit allows one whole seed.

@@ -1,9 +1,18 @@
-"""Tiny windows: makes markets without witnesses pack their history after a few commands."""
+"""Tiny windows: makes markets without witnesses pack their history after a few commands.
 
+``tiny_windows`` affects only this process. ``tiny_windows_with_children`` also reaches the child
+processes that call ``inherit_tiny_windows``, and ``with_tiny_windows`` does so for a campaign.
+"""
+
+import json
+import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import wraps
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
 from gossipbook.log import pages
@@ -31,6 +40,18 @@ TINY = windows.Windows(
     store_bytes=0,
 )
 
+SMALLEST = {"young": 0, "in_place": 1, "kept": 1, "segment": 1, "step": 1, "chunk": 1, "tidy": 1}
+SMALLEST |= {"recent_ms": 0, "recent_bytes": 0, "in_flight_ms": 0, "decoded": 1, "page_entries": 2}
+"""Changes of ``TINY`` with which even a history of three orders is packed."""
+ROOMY = {"young": 24, "in_place": 24, "kept": 8, "least_kept": 2, "segment": 16, "per_resting": 1}
+ROOMY |= {"step": 8, "chunk": 8, "tidy": 8, "recent_ms": 5_000, "sparse": 4, "page_entries": 8}
+"""Changes of ``TINY`` with which many late orders are still applied in place."""
+SIZES_BY_SEED = ({}, SMALLEST, ROOMY)
+"""A campaign's seeds take turns. The length is odd, since some campaigns use a seed's parity."""
+
+VARIABLE = "TINY_WINDOWS"
+"""The environment variable that gives a child process its sizes, and the file for its counts."""
+
 _COUNTED = {
     "packings": (PackedHistory, "pack"),
     "swaps": (Replay, "swap"),
@@ -45,10 +66,52 @@ def tiny_windows(page_entries: int = 3, **sizes: int) -> Iterator[Counter[str]]:
     counts of what they pack.
     """
     counts: Counter[str] = Counter()
+    with _patched(lambda label: counts.update([label]), page_entries, **sizes):
+        yield counts
 
+
+def with_tiny_windows(play: Callable[..., Counter[str]]) -> Callable[..., Counter[str]]:
+    """Make a campaign play each seed with tiny windows, and add the counts of what was packed."""
+
+    @wraps(play)
+    def play_tiny(seed: int, **options: object) -> Counter[str]:
+        with tiny_windows_with_children(**SIZES_BY_SEED[seed % len(SIZES_BY_SEED)]) as packed:
+            counts = play(seed, **options)
+        return counts + packed
+
+    return play_tiny
+
+
+@contextmanager
+def tiny_windows_with_children(**sizes: int) -> Iterator[Counter[str]]:
+    """Like ``tiny_windows``. The counts of child processes are added when the block ends."""
+    with TemporaryDirectory() as folder, tiny_windows(**sizes) as counts:
+        path = Path(folder, "counts")
+        path.touch()
+        with patch.dict(os.environ, {VARIABLE: json.dumps([str(path), sizes])}):
+            yield counts
+        counts.update(path.read_text().splitlines())
+
+
+def inherit_tiny_windows() -> None:
+    """Adopt the parent's tiny windows, if it has any, for the life of this process and its forks.
+    Each count is written at once, so that it survives a kill.
+    """
+    if VARIABLE not in os.environ:
+        return
+    path, sizes = json.loads(os.environ[VARIABLE])
+    file = os.open(path, os.O_WRONLY | os.O_APPEND)
+    _inherited.enter_context(_patched(lambda label: os.write(file, f"{label}\n".encode()), **sizes))
+
+
+_inherited = ExitStack()  # never closed
+
+
+@contextmanager
+def _patched(count: Callable[[str], object], page_entries: int = 3, **sizes: int) -> Iterator[None]:
     def counting(label, method):
         def counted(*arguments, **options):
-            counts[label] += 1
+            count(label)
             return method(*arguments, **options)
 
         return counted
@@ -58,4 +121,4 @@ def tiny_windows(page_entries: int = 3, **sizes: int) -> Iterator[Counter[str]]:
         stack.enter_context(patch.object(pages, "PAGE_ENTRIES", page_entries))
         for label, (owner, name) in _COUNTED.items():
             stack.enter_context(patch.object(owner, name, counting(label, getattr(owner, name))))
-        yield counts
+        yield

@@ -47,6 +47,7 @@ from campaigns.blackbox.wakings import checking_wakings
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 from support.levels import starting_at_level_1
+from support.tiny_windows import with_tiny_windows
 
 import gossipbook as gb
 from gossipbook import testing
@@ -115,6 +116,8 @@ SLOW_REPLAY_US = 500
 """The estimated cost of a step, with which a short replay causes the pause of a long one."""
 
 LONG_NETWORKS = ((3, 0, None), (4, 0, None), (3, 0, [0]), (4, 4, None), (3, 1, None))
+
+WITNESSLESS_NETWORKS = ((3, 0, None), (4, 0, None), (3, 0, [0]))
 
 SKEWED_NETWORKS = ((4, 4, None), (5, 4, None), (3, 2, None), (4, 2, [0]), (5, 4, [4]))
 SKEWED_FAULTS = tuple(kind for kind in testing.FAULT_KINDS if kind != "clock")
@@ -240,11 +243,13 @@ def with_rounds(case: Case) -> Case:
 
 
 @st.composite
-def idle_cases(draw, faults=testing.DEFAULT_FAULTS) -> Case:
+def idle_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=()) -> Case:
     """Draw a case whose steps begin in an idle network. Half of these networks rest. The traders
     begin with the steps, or later.
     """
-    case = draw(cases(faults) | cases(faults, behind_nat=True))
+    case = draw(
+        cases(faults, networks=networks) | cases(faults, behind_nat=True, networks=networks)
+    )
     steps = testing.RunFor(IDLE_S * 1_000), *case.schedule.steps
     begins_s = IDLE_S + draw(st.sampled_from((0, 2, 8)))
     case = case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
@@ -300,11 +305,12 @@ def _draw_case(draw, schedule: testing.Schedule) -> Case:
 
 
 @st.composite
-def cases_with_funds(draw) -> Case:
+def cases_with_funds(draw, *, networks=()) -> Case:
     """Draw a case in which both markets have scarce funds and often hours, which the witnesses
     change. Half of the cases focus on partitions and absences, and many end with a lost key.
     """
-    case = draw(cases() | cases(("partition", "membership", "absence", "lost_store", "listing")))
+    focus = "partition", "membership", "absence", "lost_store", "listing"
+    case = draw(cases(networks=networks) | cases(focus, networks=networks))
     schedule = case.schedule
     members = range(schedule.witnesses, schedule.peers)
     if schedule.witnesses and members and draw(st.booleans()):
@@ -373,6 +379,21 @@ def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
         counts += play_skewed_cases(seed, size=skewed_count, shrink=shrink)
     counts += play_pauses(seed, size=pause_count)
     return counts + play_floods(seed, size=flood_count)
+
+
+@with_tiny_windows
+def play_tiny(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    """Check ``size`` cases without witnesses: usual ones, idle ones, and ones with funds or long
+    histories.
+    """
+    faults, networks = testing.FAULT_KINDS, WITNESSLESS_NETWORKS
+    drawn = st.one_of(
+        cases(faults, networks=networks),
+        idle_cases(faults, networks=networks),
+        cases_with_funds(networks=networks),
+        long_cases(faults, networks=networks),
+    ).map(_sometimes_over_tcp)
+    return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_long_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:

@@ -1,7 +1,7 @@
 """The crash campaigns. After a violation, the trial's stores and journal are kept."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -11,15 +11,28 @@ from campaigns.crash.fork_server import ForkServer
 from campaigns.crash.scratch import keeping_evidence, scratch
 from campaigns.crash.scripted import PREPARE, ScriptRunner
 from campaigns.crash.trials import Counts, run_random_trial
+from support.tiny_windows import with_tiny_windows
 
 KILLS_PER_TRIAL = 20
 SHARDS = 20
 """This many consecutive seeds cover every case of the scripts, which takes an hour."""
+WITNESSLESS_SCRIPTS = ("starting", "recovering", "checkpointing", "repairing")
 
 
 def play_trial(seed: int, *, count: int = KILLS_PER_TRIAL, folder: Path | None = None) -> Counter:
     """Run one random trial of at most ``count`` kills. With an odd seed, a witness is killed."""
-    kills, every = min(count, KILLS_PER_TRIAL), CHECKPOINT_EVERY if seed % 2 else 0
+    return _play_trial(seed, count, folder, every=CHECKPOINT_EVERY if seed % 2 else 0)
+
+
+@with_tiny_windows
+def play_tiny_trial(
+    seed: int, *, count: int = KILLS_PER_TRIAL, folder: Path | None = None
+) -> Counter:
+    return _play_trial(seed, count, folder, every=0)
+
+
+def _play_trial(seed: int, count: int, folder: Path | None, *, every: int) -> Counter:
+    kills = min(count, KILLS_PER_TRIAL)
     with _serving(folder) as (server, path):
         counts = run_random_trial(server, path / "trial", seed, kills=kills, checkpoint_every=every)
     return _flattened(counts)
@@ -27,9 +40,18 @@ def play_trial(seed: int, *, count: int = KILLS_PER_TRIAL, folder: Path | None =
 
 def play_scripts(seed: int, *, only: str = "", folder: Path | None = None) -> Counter:
     """Run one shard of the cases of every script whose name starts with ``only``."""
-    names, counts = [name for name in PREPARE if name.startswith(only)], Counts()
+    return _play_scripts(seed, PREPARE, only, folder)
+
+
+@with_tiny_windows
+def play_tiny_scripts(seed: int, *, only: str = "", folder: Path | None = None) -> Counter:
+    return _play_scripts(seed, WITNESSLESS_SCRIPTS, only, folder)
+
+
+def _play_scripts(seed: int, scripts: Collection[str], only: str, folder: Path | None) -> Counter:
+    names, counts = [name for name in scripts if name.startswith(only)], Counts()
     if not names:
-        raise SystemExit(f"no script starts with {only!r}: choose from {', '.join(PREPARE)}")
+        raise SystemExit(f"no script starts with {only!r}: choose from {', '.join(scripts)}")
     with _serving(folder) as (server, path):
         runner = ScriptRunner(server, path)
         for script in map(runner.script, names):

@@ -84,7 +84,9 @@ def serve() -> None:
     import gc
 
     from campaigns.crash import child, continuation, ledger
+    from support.tiny_windows import inherit_tiny_windows
 
+    inherit_tiny_windows()
     for module in PRELOADED:
         import_module(module)
 

@@ -36,6 +36,9 @@ SWEEP_LIMIT = 500
 between two polls, even after a stall.
 """
 LEDGER_PAGE = 10_000
+TRADE_FIELDS = "taker", "maker", "price", "quantity", "time"
+DIVERGENCE_TEXTS = "different books at cut", "corrupt in memory"
+"""What a peer logs of a ``Divergence``, whatever its status."""
 
 
 class Club:
@@ -201,7 +204,7 @@ class Club:
 
         Returns the seconds until convergence. Raises AssertionError unless every acknowledged order
         is accounted for, all ledgers are equal, and each store replays to the root that its peer
-        reported.
+        reported. Without witnesses, the latest trades must be equal, and no peer may have diverged.
         """
         for machine in [*self._traders]:
             self.stop_trading(machine)
@@ -221,12 +224,26 @@ class Club:
         for symbol in self.symbols if self.has_witnesses else ():
             pages = [await _read_ledger(machine, symbol) for machine in self.running]
             self.history.check_ledgers(symbol, pages)
+        if not self.has_witnesses:
+            await self._check_tentative_trades()
+            self._check_no_divergence()
         for machine in self.machines:
             await machine.stop()
         check_stores({machine.peer: status["root"] for machine, status in statuses.items()})
         for log in self.folder.glob("*.log"):
             assert "Traceback" not in log.read_text(), f"{log} contains a traceback"
         return took_s
+
+    async def _check_tentative_trades(self) -> None:
+        for symbol in self.symbols:
+            first, *others = [await read_trades(machine, symbol) for machine in self.running]
+            assert all(trades == first for trades in others), f"the trades of {symbol} differ"
+
+    def _check_no_divergence(self) -> None:
+        """Read the logs, which also cover the processes that were killed."""
+        for machine in self.machines:
+            for line in machine.log.read_text().splitlines():
+                assert not any(text in line for text in DIVERGENCE_TEXTS), f"{machine.name}: {line}"
 
     def _are_equal(self, statuses: Collection[Answer]) -> bool:
         roots = {(status["root"], status["frontier_root"]) for status in statuses}
@@ -259,6 +276,12 @@ class Club:
         return None
 
 
+async def read_trades(machine: Machine, symbol: str) -> list[tuple[str, ...]]:
+    """Return a market's latest trades, without the fields that depend on the reader."""
+    trades = (await machine.ask(f"trades {LEDGER_PAGE} in {symbol}"))["trades"]
+    return [tuple(trade[name] for name in TRADE_FIELDS) for trade in trades]
+
+
 async def _read_ledger(machine: Machine, symbol: str) -> Answer:
     """Return a market's whole ledger as one page."""
     whole = page = await machine.ask(f"ledger {LEDGER_PAGE} in {symbol}")
@@ -282,18 +305,21 @@ async def open_club(
     folder: Path,
     software: Path = TODAY,
     *,
+    last_software: Path | None = None,
     has_witnesses: bool = True,
     default: Condition = CLEAR,
     orders_per_s: float = 2.0,
     checkpoint_every: int = 2048,
     seed: int = 0,
 ) -> AsyncIterator[Club]:
-    """Run five trading peers, of which all or none are witnesses. Kills the processes on exit."""
+    """Run five trading peers, of which all or none are witnesses. The last runs ``last_software``,
+    if that is given. Kills the processes on exit.
+    """
     async with trio.open_nursery() as nursery:
         club = Club(folder, nursery, default, orders_per_s=orders_per_s, seed=seed)
         club.has_witnesses = has_witnesses
         try:
-            await _start_founders(club, software, checkpoint_every)
+            await _start_founders(club, software, last_software or software, checkpoint_every)
             nursery.start_soon(club.watch)
             yield club
         finally:
@@ -303,8 +329,11 @@ async def open_club(
                     await machine.kill()
 
 
-async def _start_founders(club: Club, software: Path, checkpoint_every: int) -> None:
+async def _start_founders(
+    club: Club, software: Path, last_software: Path, checkpoint_every: int
+) -> None:
     club.machines = [await club.new_machine(name, software) for name in FOUNDERS]
+    club.machines[-1].software = last_software
     members = {
         machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
     }

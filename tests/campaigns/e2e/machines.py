@@ -22,6 +22,7 @@ from typing import Any, TypeAlias
 
 import trio
 from campaigns.e2e.proxy import FaultProxy
+from support.tiny_windows import VARIABLE
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import PeerProcess, ProcessFailed
@@ -41,6 +42,13 @@ opening.default_clock = lambda: lambda: time.time() + struct.unpack("d", ahead[:
 from gossipbook.__main__ import main
 main()
 """
+TINY_WINDOWS = f"""
+import sys
+sys.path.append({str(TODAY / "tests")!r})
+from support.tiny_windows import inherit_tiny_windows
+inherit_tiny_windows()
+"""
+"""Precedes the launcher of today's version, if this process has tiny windows for its children."""
 
 
 class Machine:
@@ -61,8 +69,6 @@ class Machine:
         self.clock = self.home / "clock"
         self.clock.write_bytes(struct.pack("d", 0.0))
         self.peer = PeerProcess(self.name, network=self.network, key=self.key, store=self.store)
-        # -P keeps the source in the working directory from shadowing ``software``.
-        self.peer.program = [sys.executable, "-P", "-c", LAUNCHER, str(self.clock)]
         self.peer.log = self.log
         self.is_running = False
         self._prompt_lock = trio.Lock()
@@ -75,7 +81,7 @@ class Machine:
     async def start(self, *options: str) -> None:
         """Start the peer, and wait for its prompt. Raises ProcessFailed with its log."""
         assert not self.is_running, f"{self.name} is already running"
-        self.peer.environment = self._environment
+        self.peer.program, self.peer.environment = self._program, self._environment
         where = "--listen", self.proxy.target_address, "--advertise", self.proxy.address
         async with self._prompt_lock:  # so that a failed start raises here, and not in a trader
             self.peer.start(*where, *options)
@@ -130,6 +136,13 @@ class Machine:
         if result.returncode:
             raise gb.UsageError(result.stderr.decode().strip())
         return result.stdout.decode().strip()
+
+    @property
+    def _program(self) -> list[str]:
+        is_tiny = VARIABLE in os.environ and self.software == TODAY
+        launcher = TINY_WINDOWS + LAUNCHER if is_tiny else LAUNCHER
+        # -P keeps the source in the working directory from shadowing ``software``.
+        return [sys.executable, "-P", "-c", launcher, str(self.clock)]
 
     @property
     def _environment(self) -> dict[str, str]:

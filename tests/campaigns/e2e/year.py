@@ -27,6 +27,7 @@ from campaigns.e2e.club import open_club
 from campaigns.e2e.conditions import Condition
 from campaigns.e2e.incidents import INCIDENTS, NETWORK
 from campaigns.e2e.machines import TODAY, source_of
+from support.tiny_windows import with_tiny_windows
 
 RELEASED = "ec9ea32"
 QUORUM = 4
@@ -46,8 +47,17 @@ def play_year(seed: int, *, minutes: float = 10, only: str = "") -> Counter[str]
 
 def play_network(seed: int, *, minutes: float = 10) -> Counter[str]:
     """Inject only link and process faults. Odd seeds have no witnesses."""
+    return _play_network(seed, minutes, has_witnesses=seed % 2 == 0)
+
+
+@with_tiny_windows
+def play_tiny_network(seed: int, *, minutes: float = 10) -> Counter[str]:
+    return _play_network(seed, minutes, has_witnesses=False)
+
+
+def _play_network(seed: int, minutes: float, *, has_witnesses: bool) -> Counter[str]:
     delay_s = Random(f"weather {seed}").choice([0.0, 0.001, 0.01, 0.05])
-    club = {"default": Condition(delay_s=(delay_s, 2 * delay_s)), "has_witnesses": seed % 2 == 0}
+    club = {"default": Condition(delay_s=(delay_s, 2 * delay_s)), "has_witnesses": has_witnesses}
     return _play(incident_names(60 * minutes, [*NETWORK], seed), None, seed, 10.0, **club)
 
 

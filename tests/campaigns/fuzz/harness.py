@@ -16,8 +16,15 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 
-from campaigns.fuzz.bounds import check_new_votes, check_state, max_blocks_served, max_timer_firings
+from campaigns.fuzz.bounds import (
+    check_new_votes,
+    check_state,
+    max_blocks_served,
+    max_replay_steps,
+    max_timer_firings,
+)
 from oracles.durable_votes import DurableVotes
 from support.readers import Reader
 
@@ -143,7 +150,7 @@ class Harness:
         """Advance the clock, firing due timers, and fail if they fire too often."""
         until_us = self.now_us + delta_us
         for side in self.sides.values():
-            side.firings = 0
+            side.firings = side.replay_steps = 0
         while True:
             due = min(self.sides.values(), key=lambda side: side.timer_us)
             if due.timer_us > until_us:
@@ -152,6 +159,8 @@ class Harness:
             due.fire()
             limit = max_timer_firings(delta_us)
             assert due.firings <= limit, f"{due.firings} timers fired within {delta_us} us"
+            limit = max_replay_steps(due.protocol)
+            assert due.replay_steps <= limit, f"{due.replay_steps} steps have not ended a replay"
         self.now_us = until_us
 
 
@@ -180,6 +189,7 @@ class Side(PeerView):
     dialling: dict[Address, PeerId | None] = field(default_factory=dict)
     submits: dict[int, tuple[Instruction, ...]] = field(default_factory=dict)
     firings: int = 0
+    replay_steps: int = 0
     checked: set[EntryId] = field(default_factory=set)
     """The ids of the entries that the side has signed, or whose signature it has verified."""
     on_disk: dict[int, EntryId] = field(default_factory=dict)
@@ -306,8 +316,14 @@ class Side(PeerView):
     def apply_pending(self) -> None:
         self._carry_out(self.protocol.apply_now(self.now()))
 
+    def _finish_replays(self) -> None:
+        self._carry_out(self.protocol.finish_replays(self.now()))
+
     def fire(self) -> None:
-        self.firings += 1
+        if self.protocol._outbox._due_us.get("replay", inf) <= self.harness.now_us:
+            self.replay_steps += 1
+        else:
+            self.firings += 1
         self.timer_us = 1 << 62
         self.give(interface.TimerFired())
 

@@ -565,6 +565,8 @@ class Script:
         a, b = self.harness.sides.values()
         if a.genesis.witnesses and not self._is_final():
             return False
+        if any(side.replica.packer and side.replica.packer.is_replaying for side in (a, b)):
+            return False  # a book can lack a late order while its replay runs
         return self._have_equal_logs() and not any(
             side.submits or side.store.pending or side.loads for side in (a, b)
         )

@@ -193,6 +193,7 @@ class Record:
             sealed_length=own.sealed_length if own else 0,
             links=set(peer.connections),
             is_writing=bool(peer.running.own.in_flight or peer.running.own.queued_count),
+            is_replaying=replica.packer is not None and replica.packer.is_replaying,
             caught_up=peer.caught_up,
             is_proven=bool(self.forks) and any(log.proof for log in replica.logs.values()),
         )

@@ -72,7 +72,7 @@ PROGRAM_STORIES = [
 ]
 
 
-def draw_scenario(random: Random) -> dict:
+def draw_scenario(random: Random, *, may_have_witnesses: bool = True) -> dict:
     if random.random() < 0.04:
         return _burst(random)
     drawn = {"peers": random.choice([2, 3, 4, 5, 5, 6, 8, 11])} | _some_of(OF_ANY_RUN, random)
@@ -84,7 +84,7 @@ def draw_scenario(random: Random) -> dict:
         drawn |= _regions(random)
     if random.random() < 0.25:
         drawn |= {"push": random.choice(GOSSIPERS)} | random.choice([{}, {"repair": False}])
-    elif random.random() < 0.5:
+    elif may_have_witnesses and random.random() < 0.5:
         witnesses = {"witnesses": min(drawn["peers"], random.choice([1, 4]))}
         drawn |= random.choice([witnesses, witnesses, {"members": True}])
     if random.random() < 0.15:

@@ -8,12 +8,14 @@ and give it a weight below. Keep a failing seed in ``test_open_lives.py``.
 
 import random
 from collections import Counter
+from dataclasses import replace
 
 import trio
 from campaigns.autopilot.world import weighted
 from campaigns.open import episodes
 from campaigns.open.network import Network
 from campaigns.open.world import LARGE, draw_world
+from support.tiny_windows import with_tiny_windows
 
 from gossipbook.testing.cluster import unwrapping_groups
 from gossipbook.testing.determinism import run_deterministically
@@ -40,6 +42,13 @@ def play_life(seed, *, size=None):
     counts = play(draw_plot(draw, world), world, seed)
     counts[f"lives of {world.size} regulars"] += 1
     return counts + Counter({"lives with a witness": int(world.has_witness)})
+
+
+@with_tiny_windows
+def play_tiny(seed, *, size=None):
+    draw = random.Random(f"life {seed}")
+    world = replace(draw_world(draw, size), has_witness=False)
+    return play(draw_plot(draw, world), world, seed)
 
 
 def draw_plot(draw, world):

@@ -16,8 +16,12 @@ from campaigns.stops.judge import Fault
 from campaigns.stops.steps import Stop, Way
 from campaigns.stops.story import last_run, live_past, stopped_run
 from campaigns.stops.world import World
+from support.tiny_windows import with_tiny_windows
 
 CASES = {str(case): case for case in all_cases()}
+WITNESSLESS_CASES = {
+    name: case for name, case in CASES.items() if not (case.kind.witnesses or case.kind.host)
+}
 GENTLE_SHARE = 0.1
 """The steps that get a cancellation, and those that get Ctrl-C."""
 SECOND_STOP_SHARE = 0.2
@@ -34,9 +38,18 @@ def play_sweep(seed, *, only="", replay=None):
     """Sweep the cases whose names begin with the pattern ``only``, or play the story ``replay``.
     Print and return the counts. Raises Violation, after the last case.
     """
+    return _sweep(seed, CASES, only, replay)
+
+
+@with_tiny_windows
+def play_tiny(seed, *, only="", replay=None):
+    return _sweep(seed, WITNESSLESS_CASES, only, replay)
+
+
+def _sweep(seed, named_cases, only, replay):
     pattern, *stops = replay.split() if replay else [f"{only}*"]
-    cases = [case for name, case in CASES.items() if fnmatch(name, pattern)]
-    assert cases, f"no case matches {pattern}; there are {', '.join(CASES)}"
+    cases = [case for name, case in named_cases.items() if fnmatch(name, pattern)]
+    assert cases, f"no case matches {pattern}; there are {', '.join(named_cases)}"
     counts, failures = Counter(), []
     for case in cases:
         with scratch() as folder:

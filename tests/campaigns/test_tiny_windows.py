@@ -1,0 +1,47 @@
+"""Each campaign with tiny windows really packs: its counts have packings, swaps and pages."""
+
+import pytest
+from campaigns.crash.faulty_io import unsupported_reason
+from campaigns.table import CAMPAIGNS
+
+SHORT_RUNS = {
+    "schedules-tiny": {"seed": 0, "size": 3},
+    "black-box-tiny": {"seed": 1, "size": 3},
+    "open-tiny": {"seed": 0, "size": 2},
+    "measures-tiny": {"seed": 0},
+    "fuzz-tiny": {"seed": 0, "size": 10},
+    "crash-tiny": {"seed": 0, "count": 3},
+    "crash-scripts-tiny": {"seed": 0, "only": "recovering"},
+    "stops-tiny": {"seed": 1, "only": "open:restart:path:all"},
+    "network-tiny": {"seed": 0, "minutes": 0.01},
+}
+
+
+def test_every_tiny_campaign_has_a_short_run():
+    assert SHORT_RUNS.keys() == {name for name in CAMPAIGNS if name.endswith("-tiny")}
+
+
+@pytest.mark.long
+# Ctrl-C in the campaign of stops leaves it to the end of the process to close a file.
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize("name", SHORT_RUNS)
+def test_tiny_campaign_packs(name):
+    if name.startswith("crash") and (reason := unsupported_reason()):
+        pytest.skip(reason)
+    counts = CAMPAIGNS[name].play(**SHORT_RUNS[name])
+    assert min(counts["packings"], counts["swaps"], counts["packed pages"]) > 0, counts
+
+
+REGRESSIONS = {
+    "check_replay reads a root before its replay": ("fuzz-tiny", 118835536, {"size": 1}),
+    "a replay has more steps than timers may fire": ("fuzz-tiny", 118835539, {"size": 5}),
+    "a replay delays settled_s of programs": ("measures-tiny", 412181809, {}),
+    "a reader begins a replay earlier": ("measures-tiny", 412181818, {}),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", REGRESSIONS)
+def test_seed_that_once_failed_passes(story):
+    name, seed, options = REGRESSIONS[story]
+    CAMPAIGNS[name].play(seed, **options)
