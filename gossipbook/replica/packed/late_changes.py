@@ -35,8 +35,6 @@ class LateChanges:
         self._stepped_us = 0
         self.began_us = 0
         """When the latest replay began."""
-        self.holds_own_entry = False
-        """Whether an entry of the peer's writer is in the backlog, which then must not wait."""
         self.has_failed = False
         """Whether a replay has raised an error since the latest swap."""
 
@@ -50,7 +48,6 @@ class LateChanges:
         """Replace the backlog, and end any replay of the previous one."""
         self.backlog, self._replay = backlog, None
         self.live.backlog_mark = backlog.mark
-        self.holds_own_entry &= self.is_waiting
 
     def void(self, key: MergeKey) -> None:
         """Void an entry and its successors, if this market has any of them."""
@@ -81,7 +78,6 @@ class LateChanges:
                     live.order.add(entry)
             else:
                 self.backlog.add(rows)
-                self.holds_own_entry |= author == writer
         live.backlog_mark = self.backlog.mark
 
     def set_all_aside(self) -> None:

@@ -182,10 +182,14 @@ class Packer:
         """
         updates, self._repairs = self._repairs, []
         for late in list(self._waiting):
-            updates += self._replay(late, moment, at_once=at_once or late.holds_own_entry)
+            updates += self._replay(late, moment, at_once=at_once or self._holds_own_entries(late))
         visited, self._to_visit = self._to_visit, {}
         updates += [self._pack(self._markets[index], moment) for index in visited]
         return [update for update in updates if update is not None]
+
+    def _holds_own_entries(self, late: LateChanges) -> bool:
+        """Return whether a backlog has entries that must never wait, as after a recovery."""
+        return self._deferrals.writer in late.backlog.first_seqs
 
     def step(self, moment: Moment) -> list[Update]:
         """Advance one running replay by a short step. The markets take turns."""
@@ -290,7 +294,6 @@ class Packer:
         """Give a market the ``sound`` segments, which cover each log up to its length."""
         if late.live.order.has_changed:
             late.set_all_aside()
-            late.holds_own_entry |= self._deferrals.writer in late.backlog.first_seqs
         missing = {
             log: range(lengths.get(author, 0), self._delivery.applied_length(author))
             for author, log in self._logs.items()
