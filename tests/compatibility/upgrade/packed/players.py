@@ -1,0 +1,151 @@
+"""Players: a replica of 0.14 or of this version, with a store file, that a story drives."""
+
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from compatibility.upgrade.packed.stories import OWNER, Story
+from reference.authors import START_MS
+
+import gossipbook as gb
+from gossipbook.log.entry import Entry
+from gossipbook.replica.stored import restored
+
+ALL_COMMANDS = 1 << 62
+
+
+class Player:
+    """The replica of a release that does not pack. Updates collect in ``updates``."""
+
+    def __init__(self, package: ModuleType, story: Story, path: Path) -> None:
+        self.package = package
+        self.genesis = story.genesis(package)
+        self.now_ms = START_MS
+        self.updates: list[Any] = []
+        self._path = path
+        self._unsaved: list[Any] = []
+        self._open()
+
+    def module(self, name: str) -> Any:
+        return import_module(f"{self.package.__name__}.{name}")
+
+    def history(self, symbol: str) -> Any:
+        return self.replica.market(symbol)
+
+    def update_since(self, symbol: str, position: int) -> Any:
+        return self.history(symbol).history_since(position)
+
+    def trades_of(self, symbol: str, author: bytes, last: int | None) -> list[Any]:
+        """Return an author's newest trades, for which 0.14 has no query."""
+        every = self.replica.queries.trades(symbol)
+        trades = [trade for trade in every if author in (trade.taker.author, trade.maker.author)]
+        return trades if last is None else trades[max(0, len(trades) - last) :]
+
+    # ---------------------------------------------------------------- entries
+
+    def add(self, run: list[Entry]) -> Any:
+        added = self.replica.add(map(self._received, run), local_ms=self.now_ms)
+        write = self.module("replica.stored").Write
+        self._unsaved.append(write(added.entries, added.proofs, self.replica.clock.high_water))
+        return added
+
+    def _received(self, entry: Entry) -> Any:
+        """Return a copy of an entry in this player's classes."""
+        place = self.genesis.network_id, entry.author, entry.seq, entry.prev
+        content = entry.hlc, entry.kind, b"", entry.payload, entry.signature
+        return self.module("log.entry").restore_entry(*place, *content)
+
+    def apply(self, replay_steps: int | None = None) -> None:
+        self.replica.release(self.now_ms)
+        self._match(replay_steps)
+        self.updates += self.replica.expire_orders(local_ms=self.now_ms)
+
+    def _match(self, replay_steps: int | None) -> None:
+        now = {"now_us": self.now_ms * 1_000, "local_ms": self.now_ms}
+        self.updates += self.replica.apply_pending(**now, at_once=True)
+
+    # ---------------------------------------------------------------- the store
+
+    def save(self) -> None:
+        if self._unsaved:
+            self._file.append(self.module("replica.stored").Write.merged(self._unsaved))
+            self._unsaved = []
+
+    def restart(self) -> None:
+        was_watched = self.replica.watched
+        self.save()
+        self.close()
+        self._open()
+        self.replica.watched = was_watched
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _open(self) -> None:
+        self._file = self.module("storage.sqlite.database").LogFile(self._path, self.genesis, OWNER)
+        self.replica = self._load()
+        self.apply()
+
+    def _load(self) -> Any:
+        restore = self.module("replica.stored").restored
+        return restore(self.genesis, self._file.load(), local_ms=self.now_ms, owner=OWNER)
+
+    # ---------------------------------------------------------------- repairs
+
+    def corrupt_and_repair(self, symbol: str, seed: int) -> bool:
+        """Change a resting order, and heal the book. Return False if it has no order."""
+        market, random = self.replica.market(symbol), self.module("randomness").SeededRandom(seed)
+        if not self.module("sim.corruption").corrupt(market.engine, "book", random):
+            return False
+        for _ in range(2):  # one round may begin after the corrupt level
+            market.engine.scrub(1_000)
+        recheck = self._recheck(market, seed)
+        while not recheck.step(ALL_COMMANDS):
+            pass
+        assert recheck.damage(), "the recheck has missed the corruption"
+        if update := self.replica.heal(recheck):
+            self.updates.append(update)
+        return True
+
+    def _recheck(self, market: Any, seed: int) -> Any:
+        recheck = self.module("replica.divergence.book_recheck").BookRecheck
+        return recheck(market, [*market.order], market.engine.digest())
+
+
+class PackingPlayer(Player):
+    """The replica of this version, which must be created within ``tiny_windows``."""
+
+    def __init__(self, story: Story, path: Path) -> None:
+        super().__init__(gb, story, path)
+
+    def history(self, symbol: str) -> Any:
+        return self.replica.history(symbol)
+
+    def update_since(self, symbol: str, position: int) -> Any:
+        return self.history(symbol).update_since(position)
+
+    def trades_of(self, symbol: str, author: bytes, last: int | None) -> list[Any]:
+        return self.replica.queries.trades(symbol, last, author=author)
+
+    def _match(self, replay_steps: int | None) -> None:
+        if replay_steps is None:
+            super()._match(None)
+            return
+        replica, now_us = self.replica, self.now_ms * 1_000
+        self.updates += replica.apply_pending(now_us=now_us, local_ms=self.now_ms)
+        for _ in range(replay_steps):
+            self.updates += replica.packer.step(replica.moment(now_us, self.now_ms))
+
+    def _load(self) -> Any:
+        stored = self._file.load(packs=True)
+        return restored(self.genesis, stored, local_ms=self.now_ms, owner=OWNER, packs=True)
+
+    def _recheck(self, market: Any, seed: int) -> Any:
+        """Return a recheck of the live engine or, for half of the seeds, one from the logs."""
+        of_engines = [super()._recheck(market, seed)] * len(self.genesis.markets)
+        recheck = self.replica.packer.rechecks(of_engines, below_hlc=1 << 63)[market.index]
+        # No real cut lies above a backlog, and this one covers the whole logs.
+        if market.unsealed_past and seed % 2 and not self.replica.has_pending_work:
+            recheck.is_from_logs = True
+        return recheck
