@@ -1,6 +1,8 @@
 """The estimate of a history's memory is close to what Python allocates."""
 
+import gc
 import tracemalloc
+from unittest.mock import patch
 
 import pytest
 from reference.authors import GENESIS, START_MS, at, buy, sell
@@ -9,6 +11,7 @@ import gossipbook as gb
 from gossipbook.book.payload import encode_payload
 from gossipbook.log.entry import NO_ENTRY, sign_entry
 from gossipbook.replica.footprint import unsealed_bytes
+from gossipbook.replica.packed import windows
 from gossipbook.replica.replica import Replica
 
 
@@ -38,4 +41,29 @@ def test_estimate_holds_for_single_orders_batches_and_many_keys(keys, entries, b
     finally:
         tracemalloc.stop()
     # The estimate includes the allocator's overhead, which is not traced.
+    assert 0.9 < unsealed_bytes(replica) / allocated_bytes < 1.5
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("keys", "entries", "batch"), [(1, 2_500, 1), (1, 120, 100), (1_000, 1, 1)]
+)
+def test_estimate_holds_for_a_packed_history(keys, entries, batch):
+    now_ms = START_MS + 3_600_000
+    # Real segments and pages, of which a short history has few. The live engine is small instead.
+    with patch.object(windows, "CURRENT", windows.Windows(young=64, in_place=64, kept=16, tidy=64)):
+        replica = Replica(GENESIS, packs=True)
+    history = replica.history(GENESIS.markets[0].symbol)
+    tracemalloc.start()
+    try:
+        for number in range(keys):
+            replica.add(signed_log(number, entries, batch), local_ms=now_ms)
+        replica.apply_pending(now_us=0, local_ms=now_ms, at_once=True)
+        replica.frontier.tree().root()
+        history.status_of((bytes(32), 0, 0))  # builds the index
+        gc.collect()
+        allocated_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert history.segments.all
     assert 0.9 < unsealed_bytes(replica) / allocated_bytes < 1.5
