@@ -270,7 +270,7 @@ def read(peer: Peer) -> Reading:
         peer.peer_id.hex(),
         peer.genesis.name,
         inspection.statistics(peer),
-        peer.links(),
+        inspection.links(peer),
         peer.witnesses,
         markets=peer.genesis.markets,
         pending_listings=len(peer.listings),

@@ -160,7 +160,7 @@ def describe(peer: Peer) -> Fields:
         "reachability": reachability_fields(peer),
         "links": [
             {name: exact(value) for name, value in link_fields(peer, link).items() if name in LINK}
-            for link in peer.links()
+            for link in inspection.links(peer)
         ],
         "unreachable": [
             {"peer_id": key.hex(), "name": peer.all_names.get(key)}

@@ -97,7 +97,7 @@ def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:
     if what == "caught-up":
         return peer.caught_up, why_behind(peer) or "caught up"
     if what == "equal":
-        links = peer.links()
+        links = inspection.links(peer)
         same = sum(link.entries_ahead == link.entries_behind == 0 for link in links)
         text = f"{same} of {len(links)} linked peers have the same entries"
         text += "" if peer.caught_up else ", and this peer has not caught up yet"
