@@ -68,6 +68,7 @@ async def late_order_on_its_way():
 REPORTS_OF_ARRIVAL = {
     "entry_count": lambda peer: peer.entry_count,
     "frontier_root": lambda peer: peer.frontier_root,
+    "links": lambda peer: peer.links(),
     "proofs": lambda peer: peer.proofs(),
     "statistics": lambda peer: peer.statistics(),
 }

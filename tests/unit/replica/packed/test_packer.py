@@ -84,6 +84,18 @@ def test_own_entry_never_waits_for_a_replay(old):
     old.check()
 
 
+def test_recovered_own_log_leaves_a_deferred_backlog_once_the_peer_may_sign(old):
+    old.replica.deferrals.await_download(1 << 60)
+    old.replica.market(old.symbol).extend_pause(1 << 60)
+    old.replica.packer._markets[0]._free_undo = 0
+    old.receive(old.owner.write(buy(100), hlc=at(1)))
+    assert old.replica.has_pending_work and not old.packer.is_replaying
+    old.replica.deferrals.writer = old.owner.author
+    old.apply()
+    assert not old.replica.has_pending_work
+    old.check()
+
+
 def test_replica_with_witnesses_does_not_pack():
     genesis = gb.Genesis("sealed", [gb.Market("AAA")], witnesses=[TestAuthor(1).author])
     assert Replica(genesis, packs=True).packer is None
