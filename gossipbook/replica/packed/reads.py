@@ -18,12 +18,21 @@ from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import NEVER, CorruptHistory, MarketReplica, events_of
 from gossipbook.replica.packed.segment import OwnExcerpt, Segment
 from gossipbook.replica.packed.segments import Segments
+from gossipbook.util.limits import drop_oldest
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 Repair = Callable[[MarketReplica, Exception], None]
 """Rebuilds a market from the logs, after this error."""
+
+LEAST_DECODED = 3
+"""The number of decoded segments that are kept even if a large book makes them exceed the limit."""
+
+REMEMBERED_ANSWERS = 64
+"""The most statuses, and the most outcomes, that a segment keeps once they have been read. Polling
+a list of old orders then decodes nothing.
+"""
 
 
 class DecodedSegments:
@@ -39,7 +48,7 @@ class DecodedSegments:
         if engine is None:
             engine = segment.decode(market)
             self._size += engine.position
-        while self._engines and self._size > self._limit:
+        while len(self._engines) >= LEAST_DECODED and self._size > self._limit:
             self._size -= self._engines.pop(next(iter(self._engines))).position
         self._engines[segment] = engine
         return engine
@@ -114,7 +123,7 @@ class PackedReads:
             return self._live.engine.outcome(key)
         if own := self._excerpt(segment, key[0]):
             return own.outcomes.get(key)
-        return self._engine(segment).outcome(key)
+        return _remembered(segment.read_outcomes, key, lambda: self._engine(segment).outcome(key))
 
     @_repairing
     def latest_signed_ms(self, until: Key) -> int:
@@ -178,7 +187,7 @@ class PackedReads:
             return None
         if own := self._excerpt(segment, key[0]):
             return own.closed.get(key)
-        return self._engine(segment).order(key)
+        return _remembered(segment.read_statuses, key, lambda: self._engine(segment).order(key))
 
     @_repairing
     def closed_by(
@@ -202,6 +211,13 @@ class PackedReads:
 
     def _engine(self, segment: Segment) -> MatchingEngine:
         return self._decoded.engine_of(segment, self.segments.market)
+
+
+def _remembered(answers: dict[Key, T], key: Key, read: Callable[[], T]) -> T:
+    if key not in answers:
+        answers[key] = read()
+        drop_oldest(answers, REMEMBERED_ANSWERS)
+    return answers[key]
 
 
 def _events_in(engine: MatchingEngine, start: int, end: int) -> list[Event]:

@@ -8,7 +8,7 @@ from array import array
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -80,6 +80,9 @@ class Segment:
     trades: list[Trade] | None = None
     own: OwnExcerpt | None = None
     """These two are the excerpt; None if they would be long."""
+    read_statuses: dict[Key, OrderStatus | None] = field(default_factory=dict)
+    read_outcomes: dict[Key, Event | None] = field(default_factory=dict)
+    """These two have the answers to the latest reads of single items."""
 
     def __len__(self) -> int:
         return self.end - self.start

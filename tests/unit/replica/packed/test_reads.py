@@ -6,6 +6,7 @@ from support.old_replicas import OldReplica, counting_segment_decodes
 from support.tiny_windows import tiny_windows
 
 import gossipbook as gb
+from gossipbook.replica.packed import reads
 from gossipbook.replica.packed.reads import DecodedSegments
 
 OWN_ORDERS = 4
@@ -83,7 +84,8 @@ def test_newest_trades_span_segments(old, last):
     assert old.replica.queries.trades("AAA", last) == expected[first:]
 
 
-def test_cache_drops_the_segment_that_was_used_longest_ago(old):
+def test_cache_drops_the_segment_that_was_used_longest_ago(old, monkeypatch):
+    monkeypatch.setattr(reads, "LEAST_DECODED", 1)
     market = old.history.segments.market
     first, second, third = old.history.segments.all[-3:]
     sizes = [segment.decode(market).position for segment in (first, second, third)]
@@ -92,3 +94,25 @@ def test_cache_drops_the_segment_that_was_used_longest_ago(old):
         for segment in (first, second, first, third, first, second):
             cache.engine_of(segment, market)
     assert [call.args[0] for call in decode.call_args_list] == [first, second, third, second]
+
+
+def test_cache_keeps_a_few_segments_whatever_their_size(rare_trader):
+    segments, cache = rare_trader.history.segments, DecodedSegments(0)
+    with counting_segment_decodes() as decode:
+        for segment in 2 * segments.all[: reads.LEAST_DECODED]:
+            cache.engine_of(segment, segments.market)
+    assert decode.call_count == reads.LEAST_DECODED
+
+
+def test_polling_old_orders_of_a_busy_author_decodes_each_segment_once(rare_trader, monkeypatch):
+    monkeypatch.setattr(reads, "LEAST_DECODED", 1)
+    history = rare_trader.history
+    keys = [(rare_trader.bot.author, seq, 0) for seq in range(0, 40, 5)]
+
+    def poll():
+        return [(history.status_of(key), history.retained.outcome(key)) for key in keys]
+
+    first = poll()
+    with counting_segment_decodes() as decode:
+        assert poll() == first
+    assert not decode.called and all(status.state == "filled" for status, _ in first)
