@@ -2,7 +2,13 @@
 
 import pytest
 import trio
-from support.plain_market import EXAMPLE, Terminals, addresses_of_the_guide, lose_store
+from support.plain_market import (
+    EXAMPLE,
+    Terminals,
+    addresses_of_the_guide,
+    lose_store,
+    stored_status,
+)
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -54,4 +60,4 @@ async def test_lost_store_costs_no_order_even_if_its_peer_names_nobody(
         await trio.sleep(20)
         await run("bob", 60)
     (line,) = set(lines.values())
-    assert line.startswith(f"{40 + 10 * len(visitors)} orders")
+    assert stored_status(tmp_path, "ann") == (40 + 10 * len(visitors), line)

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 
 from support.programs import ROOT
 
+from gossipbook.storage.offline_peer import read_store
+
 EXAMPLE = ROOT / "examples/plain_market.py"
 ORDERS_PER_START = 10
 
@@ -57,11 +59,18 @@ class Terminals(ExitStack):
             assert process.wait(timeout=60) == 0
 
     def wait_until_equal(self, *names, order_count=None, timeout_s=120):
-        """Wait until these terminals show one root and this count, and return the seconds that it
-        took. By default, every terminal must show all orders.
+        """Wait until these terminals show the root of this many orders, and return the seconds that
+        it took. By default, every terminal must show that of all orders.
         """
-        expected = f"{order_count or self.order_count} orders, root "
-        return self.wait_for_status(expected, *names, timeout_s=timeout_s)
+        names, order_count = names or tuple(self._running), order_count or self.order_count
+
+        def show_all_orders():
+            line, *others = {self._last_line(name) for name in names}
+            if others or not line.startswith("root "):
+                return False
+            return stored_status(self._folder, names[0]) == (order_count, line)
+
+        return self._wait(show_all_orders, f"the root of {order_count} orders", timeout_s)
 
     def wait_for_status(self, beginning, *names, timeout_s=120):
         """Wait until these terminals, or all, end with the same line, which has this beginning."""
@@ -94,6 +103,12 @@ class Terminals(ExitStack):
 
     def _last_line(self, name):
         return self.view(name).rpartition("\n")[2]
+
+
+def stored_status(folder, name):
+    """Return the number of orders in a peer's store, and the line that shows their root."""
+    peer = read_store(folder / f"{name}.db")
+    return len(peer.commands("TEA")), f"root {peer.root.hex()[:8]}"
 
 
 def lose_store(folder, name):
