@@ -15,7 +15,7 @@ PACKED_LOG_BYTES = 700
 """What a log with pages takes besides, with its author's place in the index of segments."""
 PACKED_COMMAND_BYTES = 30
 """A command in a segment, with its results and its share of the snapshot."""
-PACKED_ENTRY_BYTES = 10
+PACKED_ENTRY_BYTES = 50
 """An entry in a page, beyond its size on the wire."""
 
 
