@@ -81,7 +81,7 @@ class PeerRequests:
         opening = gb.open_peer(self._genesis, keypair, transport=transport, **options)
         peer = await self._nursery.start(self._run_peer, opening)
         times = {"began_s": began_s, "opened_s": monotonic()}  # listening since ``opened_s``
-        held = {"entries": peer.entry_count, "damage": list(peer.damage)}
+        held = {"entries": peer.replica.entry_count, "damage": list(peer.damage)}
         return {"address": peer.address, **times, **held}
 
     async def leave(self) -> Answer:

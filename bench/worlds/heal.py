@@ -106,7 +106,7 @@ async def _read(peer: gb.Peer, reader: str) -> None:
 
 async def _converge(peers: list[gb.Peer], order_count: int) -> None:
     """Wait for equal books, and with witnesses for their finality, without reading them sooner."""
-    while any(peer.entry_count < order_count for peer in peers):
+    while any(peer.replica.entry_count < order_count for peer in peers):
         await trio.sleep(POLL_S)
     while any(peer.genesis.witnesses and peer.replica.unsealed_authors() for peer in peers):
         await trio.sleep(POLL_S)

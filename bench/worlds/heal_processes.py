@@ -45,7 +45,7 @@ async def _heal(
             before, began_s = peer.statistics(), time.monotonic()
             if index == 0:
                 peer.join(address)
-            while peer.entry_count < 2 * order_count:
+            while peer.replica.entry_count < 2 * order_count:
                 await trio.sleep(0.1)
             await peer.wait_until_caught_up()
             assert await _exchange(other, peer.root) == peer.root, "the roots differ"

@@ -8,6 +8,7 @@ Ann's store is seeded with signed entries of one command each, dated ten to a se
     continue   Ann becomes the sole witness of a continuation, and the others follow
 
 Each stage must end with equal books, and prints its measures, because a full run takes long.
+Nothing here completes a running replay, so each proceeds in steps, as beside a program's reads.
 """
 
 from __future__ import annotations
@@ -29,10 +30,12 @@ from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS, EPOCH_MS, GENESIS, MARKET, SYMBOL, Log, sample_log
 from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
 from bench.worlds._requests import Answer, keypair_of
+from bench.worlds._step_meter import StepMeter
 from gossipbook.book.payload import to_instructions
 from gossipbook.experiments.worlds._platform import peak_memory_bytes, resident_bytes
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.footprint import unsealed_bytes
 from gossipbook.replica.stored import Write
 from gossipbook.storage.continuation import continue_network
 from gossipbook.storage.sqlite.database import LogFile
@@ -80,7 +83,7 @@ async def _play(folder: Path, order_count: int) -> Measures:
             with trio.fail_after(LIMIT_S):
                 found = await stage()
             found[f"{name}_wall_s"] = monotonic() - began_s
-            print(*[f"{key}={value:.1f}" for key, value in found.items()], file=sys.stderr)
+            print(*[f"{key}={value:.2f}" for key, value in found.items()], file=sys.stderr)
             measures |= found
     return measures
 
@@ -98,6 +101,7 @@ class _Story:
     async def open(self, name: str, **options: Any) -> None:
         peer = self._peers[name] = await self._processes.start(name)
         options |= {"listen": "127.0.0.1:0", "bootstrap": self._bootstrap}
+        await _call(peer, "meter_steps")
         opened = await peer.ask("open", limit_s=LIMIT_S, **options)
         self._bootstrap = self._bootstrap or [opened["address"]]
         await _call(peer, "usage")  # returns once the history is matched
@@ -105,6 +109,7 @@ class _Story:
     async def join(self) -> Answer:
         ann = self._peers["ann"]
         before = await _call(ann, "usage")
+        await _call(ann, "take_longest_step_s")
         await ann.ask("start_trading", orders_per_s=ORDERS_PER_S)
         await self.open("bob")
         await _call(self._peers["bob"], "catch_up", entries=before["entries"])
@@ -117,7 +122,11 @@ class _Story:
             "serve_cpu_s": server["cpu_s"] - before["cpu_s"],
             "join_matched_times": joiner["applied"] / self._order_count,
             "join_links_lost": joiner["links_lost"],
+            "join_step_s": await _call(self._peers["bob"], "take_longest_step_s"),
+            "serve_step_s": await _call(ann, "take_longest_step_s"),
+            "join_peak_mb": joiner["peak_mb"],
             "joined_mb": await _call(self._peers["bob"], "resident_mb"),
+            "estimated_mb": await _call(self._peers["bob"], "estimated_mb"),
             "stored_mb": (self._processes.folder / "bob.db").stat().st_size / 1e6,
         }
 
@@ -128,12 +137,17 @@ class _Story:
         await self._peers["bob"].ask("submit", count=1, limit_s=LIMIT_S)
         self._order_count += 1
         _, bob = await self._equal_books()
-        memory_mb = await _call(self._peers["bob"], "resident_mb")
-        return {"restart_cpu_s": bob["cpu_s"], "restarted_mb": memory_mb}
+        return {
+            "restart_cpu_s": bob["cpu_s"],
+            "restart_step_s": await _call(self._peers["bob"], "take_longest_step_s"),
+            "restart_peak_mb": bob["peak_mb"],
+            "restarted_mb": await _call(self._peers["bob"], "resident_mb"),
+        }
 
     async def bring_old_order(self) -> Answer:
         await self._peers["ann"].ask("start_reading", history=False)
         ann_before, bob_before = await self._equal_books()
+        await _call(self._peers["ann"], "take_longest_step_s")
         await self.open("cat")
         await _call(self._peers["cat"], "catch_up", entries=ann_before["entries"] + 1)
         self._order_count += 1
@@ -143,6 +157,9 @@ class _Story:
             "return_links_lost": cat["links_lost"],
             "late_cpu_s": bob["cpu_s"] - bob_before["cpu_s"],
             "late_matched_times": (bob["applied"] - bob_before["applied"]) / self._order_count,
+            "late_step_s": await _call(self._peers["bob"], "take_longest_step_s"),
+            "late_peak_mb": bob["peak_mb"],
+            "late_subscribed_step_s": await _call(self._peers["ann"], "take_longest_step_s"),
             "late_subscribed_cpu_s": ann["cpu_s"] - ann_before["cpu_s"],
             "late_subscribed_peak_mb": ann["peak_mb"],
         }
@@ -193,8 +210,23 @@ async def _call(peer: PeerProcess, function: str, **arguments: Any) -> Any:
 # ==================================================================== in a peer's process
 
 
+_meter = StepMeter()
+
+
+async def meter_steps(_: None) -> None:
+    trio.lowlevel.add_instrument(_meter)
+
+
+async def take_longest_step_s(_: gb.Peer) -> float:
+    """Return the longest step since the previous call, or since the process began."""
+    longest_s, _meter.longest_s = _meter.longest_s, 0.0
+    return longest_s
+
+
 async def usage(peer: gb.Peer) -> Answer:
-    """Return the peer's roots, and what its process has used so far."""
+    """Wait for any replay. Return the peer's roots, and what its process has used so far."""
+    while peer.replica.has_pending_work and not peer.genesis.witnesses:
+        await trio.sleep(POLL_S)
     statistics = peer.statistics()
     return {
         "roots": (peer.frontier_root + peer.root).hex(),
@@ -211,8 +243,12 @@ async def resident_mb(_: gb.Peer) -> float:
     return resident_bytes() / 1e6
 
 
+async def estimated_mb(peer: gb.Peer) -> float:
+    return unsealed_bytes(peer.replica) / 1e6
+
+
 async def catch_up(peer: gb.Peer, entries: int) -> None:
-    while peer.entry_count < entries:
+    while peer.replica.entry_count < entries:
         await trio.sleep(POLL_S)
     await peer.wait_until_caught_up()
 

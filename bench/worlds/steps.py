@@ -12,10 +12,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
-from math import inf
 from random import Random
 from statistics import median
-from time import thread_time
 from typing import Any
 
 import trio
@@ -25,6 +23,7 @@ import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS
 from bench.worlds._orders import ORDER, crossing_order
+from bench.worlds._step_meter import StepMeter
 
 SETTINGS: dict[str, Any] = {
     "orders": 10_000,
@@ -33,8 +32,11 @@ SETTINGS: dict[str, Any] = {
 ANN, BOB, HOST = AUTHORS[:3]
 TEA = gb.Market("TEA")
 LINK = gb.Link(latency=(0.01, 0.012), bandwidth=2e6, tcp=True)
+UNFILLED = gb.LimitOrder("TEA", "buy", price=1, quantity=1, time_in_force="ioc")
 BATCH = 50
+PACKED_WITHIN = 4  # commands for each resting order, of which a segment has three
 ORDERS_PER_MARKET = 100
+POLL_S = 0.01
 SETTLING_S = 5
 CUTS_S = 70  # a replay hashes the book for each recent second that it passes
 
@@ -73,6 +75,7 @@ class _Stories:
         ]
         for story, genesis in (
             (self._long_history, gb.Genesis("steps", [TEA])),
+            (self._old_book, gb.Genesis("steps", [TEA])),
             (self._large_book, sealed),
             (self._outage, gb.Genesis("steps", [TEA], witnesses=[HOST.peer_id])),
             (self._timed_markets, gb.Genesis("steps", [TEA, *rounds], witnesses=[ANN.peer_id])),
@@ -84,7 +87,7 @@ class _Stories:
 
     async def _long_history(self, network: _Network) -> None:
         """Ann and Bob trade apart, and heal. Then laptops return, each with one old order."""
-        keys = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(2 * self._tries)]
+        keys = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(3 * self._tries)]
         laptops = [await network.start(key) for key in keys]
         for laptop in laptops:
             await laptop.submit(crossing_order(self._random))
@@ -102,11 +105,35 @@ class _Stories:
                 self._measure_replay("late_subscribed", ann),
             ):
                 await network.fetch(ann, laptops.pop())
+            async with self._measure_replay("completed", ann), _polling_entry_count(ann):
+                await network.fetch(ann, laptops.pop())
         async with self._measure("subscribe"), ann.subscribe("TEA"):
             pass
+        async with self._measure("history"):
+            ann.history("TEA")
         await network.stop(ann)
         async with self._measure("open"):
             (await network.start(ANN, store)).depth("TEA")
+
+    async def _old_book(self, network: _Network) -> None:
+        """Without witnesses, Ann trades beside her resting orders. Then Bob brings an old one."""
+        bob = await network.start(BOB)
+        await bob.submit(ORDER)
+        await trio.sleep(1)
+        ann = await network.start(ANN)
+        for _ in range(self._order_count // BATCH):
+            prices = self._random.choices(range(200, 1_200), k=BATCH)
+            await ann.submit([gb.LimitOrder("TEA", "sell", price=at, quantity=1) for at in prices])
+            await trio.sleep(0.01)
+        await trio.sleep(CUTS_S)
+        async with self._measure("packing"):
+            for _ in range(PACKED_WITHIN * self._order_count // BATCH):
+                await ann.submit([UNFILLED] * BATCH)
+                await trio.sleep(0.01)
+        await trio.sleep(CUTS_S)
+        async with self._measure_replay("swap", ann):
+            await network.fetch(ann, bob)
+            assert ann.root
 
     async def _large_book(self, network: _Network) -> None:
         """Ann is the sole witness, and trades beside Bob's orders, which then expire together."""
@@ -120,11 +147,10 @@ class _Stories:
                 [gb.LimitOrder("TEA", "sell", price=at, quantity=1, expires=end) for at in prices]
             )
         await network.stop(bob)
-        unfilled = gb.LimitOrder("TEA", "buy", price=1, quantity=1, time_in_force="ioc")
         async with self._measure("checkpoint"):
             previous = ann.checkpoint
             while ann.checkpoint == previous:
-                await ann.place([unfilled] * 5 * BATCH)
+                await ann.place([UNFILLED] * 5 * BATCH)
             await trio.sleep(SETTLING_S)
         await network.stop(ann)
         async with self._measure("open_book"):
@@ -185,7 +211,7 @@ class _Stories:
 
     @asynccontextmanager
     async def _measure(self, name: str) -> AsyncIterator[None]:
-        meter = _StepMeter()
+        meter = StepMeter(lambda task: task.context.get(_is_anns, True))
         trio.lowlevel.add_instrument(meter)
         await trio.lowlevel.checkpoint()
         yield
@@ -228,22 +254,25 @@ class _Network:
         """Let ``peer`` fetch and match the entries of ``source``, which then stops."""
         entry_count = peer.entry_count + source.entry_count
         source.join(peer.address or "")
-        while peer.entry_count < entry_count:
-            await trio.sleep(0.01)
+        while peer.replica.entry_count < entry_count:
+            await trio.sleep(POLL_S)
         await self.stop(source)
         peer.depth("TEA")
 
 
-class _StepMeter(trio.abc.Instrument):
-    """Records the longest thread CPU time of a step of Ann's tasks."""
+@asynccontextmanager
+async def _polling_entry_count(peer: gb.Peer) -> AsyncIterator[None]:
+    """Poll a read that completes a replay. The clock runs meanwhile, so that a poll meets it."""
+    clock = trio.lowlevel.current_clock()
+    assert isinstance(clock, MockClock)
 
-    def __init__(self) -> None:
-        self.longest_s = 0.0
-        self._began_s = inf
+    async def poll() -> None:
+        while peer.entry_count:
+            await trio.sleep(POLL_S)
 
-    def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        self._began_s = thread_time()
-
-    def after_task_step(self, task: trio.lowlevel.Task) -> None:
-        if task.context.get(_is_anns, True):
-            self.longest_s = max(self.longest_s, thread_time() - self._began_s)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(poll)
+        clock.rate = 1
+        yield
+        clock.rate = 0
+        nursery.cancel_scope.cancel()
