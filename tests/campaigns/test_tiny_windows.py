@@ -35,6 +35,8 @@ def test_tiny_campaign_packs(name):
 REGRESSIONS = {
     "check_replay reads a root before its replay": ("fuzz-tiny", 118835536, {"size": 1}),
     "a replay has more steps than timers may fire": ("fuzz-tiny", 118835539, {"size": 5}),
+    "a fork voids nearly all that a replay reads": ("fuzz-tiny", 1040651764153, {"size": 5}),
+    "few entries hold many commands": ("fuzz-tiny", 1040651764174, {"size": 13}),
     "a replay delays settled_s of programs": ("measures-tiny", 412181809, {}),
     "a reader begins a replay earlier": ("measures-tiny", 412181818, {}),
 }

@@ -159,8 +159,7 @@ class Harness:
             due.fire()
             limit = max_timer_firings(delta_us)
             assert due.firings <= limit, f"{due.firings} timers fired within {delta_us} us"
-            limit = max_replay_steps(due.protocol)
-            assert due.replay_steps <= limit, f"{due.replay_steps} steps have not ended a replay"
+            assert due.replay_steps <= due.replay_limit, f"a replay took {due.replay_steps} steps"
         self.now_us = until_us
 
 
@@ -190,6 +189,8 @@ class Side(PeerView):
     submits: dict[int, tuple[Instruction, ...]] = field(default_factory=dict)
     firings: int = 0
     replay_steps: int = 0
+    replay_limit: int = 0
+    """The highest bound on those steps so far, since a fork can shrink the history."""
     checked: set[EntryId] = field(default_factory=set)
     """The ids of the entries that the side has signed, or whose signature it has verified."""
     on_disk: dict[int, EntryId] = field(default_factory=dict)
@@ -322,6 +323,7 @@ class Side(PeerView):
     def fire(self) -> None:
         if self.protocol._outbox._due_us.get("replay", inf) <= self.harness.now_us:
             self.replay_steps += 1
+            self.replay_limit = max(self.replay_limit, max_replay_steps(self.protocol))
         else:
             self.firings += 1
         self.timer_us = 1 << 62
