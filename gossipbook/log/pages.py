@@ -10,14 +10,22 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from operator import attrgetter
+from itertools import accumulate
+from operator import add, attrgetter
 from typing import Any, NamedTuple, overload
 from zlib import crc32
 
 import cbor2
 
 from gossipbook.identity import PeerId
-from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, pack_dependencies, restore_entry
+from gossipbook.log.entry import (
+    ENTRY_OVERHEAD_BYTES,
+    NO_ENTRY,
+    Entry,
+    EntryId,
+    pack_dependencies,
+    restore_entry,
+)
 
 PAGE_ENTRIES = 128
 PAGE_BYTES = 16_384
@@ -40,6 +48,19 @@ class Page(NamedTuple):
     body: bytes
     checksum: int
 
+    @staticmethod
+    def before(entry: Entry) -> "Page":
+        """Return an empty page that this entry is to begin."""
+        page = Page(entry.seq, entry.seq, entry.prev, entry.effective_hlc, 0, b"", 0)
+        return page._replace(checksum=page._checksum_of(b""))
+
+    def _checksum_of(self, body: bytes) -> int:
+        return crc32(body, crc32(b"%d %d %b" % (self.first, self.first_hlc, self.prev)))
+
+    @property
+    def is_intact(self) -> bool:
+        return self._checksum_of(self.body) == self.checksum
+
     @property
     def is_full(self) -> bool:
         return self.end - self.first >= PAGE_ENTRIES or len(self.body) >= PAGE_BYTES
@@ -55,7 +76,7 @@ class Page(NamedTuple):
         for entry in entries:
             dependencies = pack_dependencies(entry.names) if entry.names else b""
             fields += entry.hlc, entry.kind, dependencies, entry.payload, entry.signature
-        items = cbor2.dumps(fields)[len(cbor2.dumps(len(fields))) :]  # without the array's head
+        items = _encode_items(fields)
         return self._replace(
             end=self.end + len(entries),
             last_hlc=entries[-1].effective_hlc,
@@ -65,7 +86,7 @@ class Page(NamedTuple):
 
     def fields(self) -> Iterator[tuple[int, int, list[Any]]]:
         """Yield the seq, effective timestamp and five fields of each entry."""
-        if crc32(self.body) != self.checksum:  # a wrong id would look like a fork
+        if not self.is_intact:  # a wrong id would look like a fork
             raise AssertionError("a log is corrupt in memory; restart the peer from its store")
         fields, hlc = cbor2.loads(b"\x9f" + self.body + b"\xff"), self.first_hlc - 1
         for seq, at in enumerate(range(0, len(fields), _FIELDS), self.first):
@@ -73,13 +94,17 @@ class Page(NamedTuple):
             yield seq, hlc, fields[at : at + _FIELDS]
 
 
+def _encode_items(fields: list[Any]) -> bytes:
+    """Encode an array without its head, so that it can be extended."""
+    return cbor2.dumps(fields)[len(cbor2.dumps(len(fields))) :]
+
+
 def add_to_pages(pages: list[Page], entries: Sequence[Entry]) -> None:
     """Pack connected entries that follow these pages. A short last page is extended."""
     done = 0
     while done < len(entries):
         if not pages or pages[-1].is_full:
-            first, hlc = entries[done], entries[done].effective_hlc
-            pages.append(Page(first.seq, first.seq, first.prev, hlc, hlc, b"", 0))
+            pages.append(Page.before(entries[done]))
         page = pages[-1]
         end = min(len(entries), done + PAGE_ENTRIES - (page.end - page.first))
         size_bytes = len(page.body)
@@ -101,6 +126,18 @@ class PackedPrefix:
         """The total size before each entry, and after the last."""
         self._unpacked: list[Entry] = []
         self._hlc = -1
+
+    def take_page(self, page: Page, fields: list[Any]) -> bool:
+        """Take the log's next page with these fields as its body, if they have its checksum."""
+        page = page._replace(body=_encode_items(fields))
+        if not page.is_intact or len(fields) != _FIELDS * (page.end - page.first):
+            return False
+        self.pages.append(page)
+        self._hlc = page.last_hlc
+        sizes = map(add, map(len, fields[2::_FIELDS]), map(len, fields[3::_FIELDS]))
+        sizes = map(ENTRY_OVERHEAD_BYTES.__add__, sizes)
+        self.bytes_until.extend(accumulate(sizes, initial=self.bytes_until.pop()))
+        return True
 
     def take(self, entry: Entry, *, below_hlc: int) -> bool:
         """Take the log's next entry if it and all earlier ones are dated below this timestamp."""

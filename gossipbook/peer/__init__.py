@@ -5,7 +5,7 @@ Modules, in reading order::
     the public API              opening.py, peer.py, open_peers.py
     inputs in, outputs out      driver.py, submissions.py, held_calls.py, stop_budget.py
     the driver's network tasks  dialer.py, connections.py, forwarder.py
-    the driver's disk tasks     writer.py, ledger_io.py
+    the driver's disk tasks     writer.py, ledger_io.py, cache_keeper.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py
     saying why they wait        wait_notices.py, wait_causes.py

@@ -30,6 +30,8 @@ def test_tiny_campaign_packs(name):
         pytest.skip(reason)
     counts = CAMPAIGNS[name].play(**SHORT_RUNS[name])
     assert min(counts["packings"], counts["swaps"], counts["packed pages"]) > 0, counts
+    if name in ("crash-tiny", "stops-tiny"):
+        assert min(counts["cache writes"], counts["cached starts"]) > 0, counts
 
 
 REGRESSIONS = {

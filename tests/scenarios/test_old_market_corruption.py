@@ -115,7 +115,7 @@ async def test_replay_that_finds_a_flipped_bit_in_a_segment_repairs_it(field):
 async def test_flipped_bit_in_the_latest_snapshot_is_repaired_by_a_later_replay():
     async with town_where_ann_is_repaired() as town:
         segments = segments_of(town.ann)
-        segments._snapshot = flipped(segments._snapshot)
+        segments.snapshot = flipped(segments.snapshot)
         await trade(town.bob, 4)
         town.cy.join("ann")
 
@@ -132,7 +132,7 @@ async def test_flipped_bit_in_the_packed_outcomes_is_repaired_from_the_logs():
 async def test_corrupt_book_is_repaired_although_its_snapshot_is_corrupt_too():
     async with town_where_ann_is_repaired() as town:
         live, segments = town.ann.replica.market("TEA"), segments_of(town.ann)
-        segments._snapshot = flipped(segments._snapshot)
+        segments.snapshot = flipped(segments.snapshot)
         live.unsealed_past = segments.as_past  # which shares these bytes
         shrink_ask(town.ann)
 

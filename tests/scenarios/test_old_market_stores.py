@@ -47,6 +47,7 @@ async def test_large_store_is_packed_while_it_is_read(path, counts):
 
 async def test_small_store_is_read_as_a_whole(path):
     before = await fill(path)
+    path.with_suffix(".cache").unlink()
     with tiny_windows(store_bytes=1 << 20) as counts:
         async with open_named("ann", store=path) as ann:
             assert (ann.root, ann.history("TEA")) == before

@@ -16,10 +16,12 @@ from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
 from gossipbook.log import pages
+from gossipbook.peer import cache_keeper
 from gossipbook.replica.packed import windows
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.replica.packed.replay import Replay
+from gossipbook.storage.sqlite.cache_file import CacheFile
 
 TINY = windows.Windows(
     young=8,
@@ -49,6 +51,9 @@ ROOMY |= {"step": 8, "chunk": 8, "tidy": 8, "recent_ms": 5_000, "sparse": 4, "pa
 SIZES_BY_SEED = ({}, SMALLEST, ROOMY)
 """A campaign's seeds take turns. The length is odd, since some campaigns use a seed's parity."""
 
+CACHE_GAP_S = 0.05
+"""The interval between two writes of a cache, so that a short run has some."""
+
 VARIABLE = "TINY_WINDOWS"
 """The environment variable that gives a child process its sizes, and the file for its counts."""
 
@@ -57,6 +62,8 @@ _COUNTED = {
     "swaps": (Replay, "swap"),
     "packed pages": (pages.Page, "with_entries"),
     "logs resumed from pages": (Packer, "resume"),
+    "cache writes": (CacheFile, "write"),
+    "cached starts": (Packer, "restore"),
 }
 
 
@@ -119,6 +126,7 @@ def _patched(count: Callable[[str], object], page_entries: int = 3, **sizes: int
     with ExitStack() as stack:
         stack.enter_context(patch.object(windows, "CURRENT", replace(TINY, **sizes)))
         stack.enter_context(patch.object(pages, "PAGE_ENTRIES", page_entries))
+        stack.enter_context(patch.multiple(cache_keeper, REVIEW_S=0, WRITE_GAP_S=CACHE_GAP_S))
         for label, (owner, name) in _COUNTED.items():
             stack.enter_context(patch.object(owner, name, counting(label, getattr(owner, name))))
         yield

@@ -20,5 +20,6 @@ Modules, in reading order::
     deep replays                        backlog.py, replay.py, late_changes.py
     starts and repairs, from the logs   from_logs.py, recheck.py, repair.py
     this peer's old client ids          calls.py
+    what a store may cache              summary.py
     what a replica does when            packer.py
 """

@@ -21,12 +21,20 @@ from gossipbook.genesis import Funds
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
 from gossipbook.replica.final_position import unpack_position
-from gossipbook.replica.market import Changes, CorruptHistory, MarketReplica, Update, events_of
+from gossipbook.replica.market import (
+    NEVER,
+    Changes,
+    CorruptHistory,
+    MarketReplica,
+    Update,
+    events_of,
+)
 from gossipbook.replica.market_history import MarketHistory
 from gossipbook.replica.packed.reads import DecodedSegments, PackedReads, Repair
-from gossipbook.replica.packed.rows import rows_of
+from gossipbook.replica.packed.rows import entries_of, rows_of, unpack_rows
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.packed.summary import MarketSummary
 from gossipbook.replica.retained import RetainedHistory
 from gossipbook.replica.trade_sums import NOTHING, add_totals
 
@@ -87,6 +95,15 @@ class PackedHistory(MarketHistory):
         # Corruption has changed the book since these commands were first applied.
         changes = Changes(tail.all_events(), events_of(engine, engine.first_position))
         return live.report(self.segments.command_count, changes, watched=watched, reason="replayed")
+
+    def restore(self, summary: MarketSummary) -> None:
+        """Give an empty market the state in a summary. Raises CorruptHistory."""
+        live, segments = self.live, self.segments
+        segments.restore(summary.segments, summary.snapshot)
+        rows = [row for data, authors in summary.rows for row in unpack_rows(data, authors)]
+        past, entries = segments.as_past, entries_of(rows, live.revision)
+        live.continue_in(past.next_engine(), past, entries, undone_count=0, record_from=NEVER)
+        live.report(0, Changes([], []), watched=False)
 
     # ---------------------------------------------------------------- commands and events
 

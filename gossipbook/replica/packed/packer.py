@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
-from gossipbook.log.entry import Entry, MergeKey
+from gossipbook.log.entry import MergeKey
+from gossipbook.log.frontier import Frontier
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
@@ -30,6 +31,7 @@ from gossipbook.replica.packed.reads import DecodedSegments
 from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
 from gossipbook.replica.packed.repair import repair
 from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.packed.summary import Summary, summarize
 from gossipbook.replica.revisions.market_table import MarketTable
 
 TIDIED_MARKETS = 4
@@ -51,6 +53,7 @@ class Packer:
     """The packed history of a replica without witnesses. The collections are the replica's own."""
 
     _logs: Mapping[PeerId, AuthorLog]
+    _frontier: Frontier
     _table: MarketTable
     _delivery: DeliveryQueue
     _deferrals: Deferrals
@@ -68,6 +71,8 @@ class Packer:
         self.growing: dict[PeerId, None] = {}
         """The authors whose logs may have entries to pack."""
         self.own_calls = PackedCalls()
+        self.cached_count = 0
+        """The number of commands that the start has taken from a summary."""
         self.on_repair: Callable[[], None] = lambda: None
         """Called when a read has repaired a market, which leaves work for ``follow``."""
         self._markets: list[LateChanges] = []
@@ -89,14 +94,24 @@ class Packer:
 
     # ---------------------------------------------------------------- entries
 
-    def resume(self, log: AuthorLog) -> Iterator[list[Entry]]:
-        """Pass a log that a store has packed to the backlogs. Yields its entries in runs."""
+    def restore(self, summary: Summary) -> None:
+        """Give empty markets the state in a summary. Raises an exception if that is malformed."""
         self.is_old, self.tidy_at = True, 0
+        self.own_calls = summary.own_calls
+        for index, market in summary.markets.items():
+            history = self._markets[index].history
+            history.restore(market)
+            self.cached_count += history.command_count
+
+    def resume(self, log: AuthorLog, seqs: range) -> None:
+        """Pass entries that a store has packed to the backlogs."""
+        self.is_old, self.tidy_at = True, 0
+        if not seqs:
+            return
         backlogs = {late.live.index: late.backlog for late in self._markets}
-        for entries in fill_backlogs(backlogs, log, range(log.length), self._table):
+        for entries in fill_backlogs(backlogs, log, seqs, self._table):
             if log.author == self._owner:
                 self.own_calls.add(entries)
-            yield entries
         for late in self._markets:
             late.use(late.backlog)
             self._note(late)
@@ -255,6 +270,49 @@ class Packer:
             return history.pack(position, watched=moment.watched)
         except Exception as error:
             return self._guard.recover(late.live, error, watched=moment.watched)
+
+    # ---------------------------------------------------------------- summaries
+
+    def command_counts(self) -> tuple[int, int]:
+        """Return the number of commands in segments, and that in live engines."""
+        histories = [late.history for late in self._markets]
+        packed_count = sum([history.segments.command_count for history in histories])
+        return packed_count, sum([history.command_count for history in histories]) - packed_count
+
+    @property
+    def unverified_count(self) -> int:
+        """The number of packed commands that ``verify`` has yet to match."""
+        all_segments = [late.history.segments for late in self._markets]
+        return sum(
+            segments.command_count - segments.all[segments.verified_count].start
+            for segments in all_segments
+            if segments.verified_count < len(segments.all)
+        )
+
+    def verify(self) -> Iterator[None]:
+        """Match the segments that were cut from live engines again, and repair a market whose
+        results differ. Yields after each step. The replica may change between two.
+        """
+        for history in [late.history for late in self._markets]:
+            while (segments := history.segments).verified_count < len(segments.all):
+                try:
+                    yield from segments.verify_next()
+                except Exception as error:
+                    if segments is history.segments:
+                        self._repair_for_read(history.live, error)
+                    break
+
+    def summarize(self) -> Iterator[bytes]:
+        """Return the records of the replica's summary. No change may be pending."""
+        heads = {}
+        for author, log in self._logs.items():
+            head, length = self._frontier.get(author), self._delivery.applied_length(author)
+            if 0 < length < head.length:
+                head = head._replace(length=length, head_id=log.begin_at(length).head_id)
+            if length:
+                heads[log] = head
+        markets = {late.live: late.history.segments for late in self._markets}
+        return summarize(heads, markets, self.own_calls, self._owner)
 
     # ---------------------------------------------------------------- rechecks and repairs
 

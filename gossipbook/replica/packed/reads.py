@@ -140,8 +140,8 @@ class PackedReads:
             return []
 
         def trades_in(segment: Segment, count: int | None) -> Sequence[Trade]:
-            if author is None and segment.trades is not None:
-                return segment.trades
+            if author is None and segment.excerpt and segment.excerpt.trades is not None:
+                return segment.excerpt.trades
             if author is not None and (own := self._excerpt(segment, author)):
                 return own.trades
             return self._engine(segment).trades(count, author=author)
@@ -207,10 +207,13 @@ class PackedReads:
         return (visit.segment for visit in self.segments.visits_of(author) if visit.has_traded)
 
     def _excerpt(self, segment: Segment, author: PeerId) -> OwnExcerpt | None:
-        return segment.own if author == self.segments.owner else None
+        return segment.excerpt.own if segment.excerpt and author == self.segments.owner else None
 
     def _engine(self, segment: Segment) -> MatchingEngine:
-        return self._decoded.engine_of(segment, self.segments.market)
+        engine = self._decoded.engine_of(segment, self.segments.market)
+        if segment.excerpt is None:
+            self.segments.add_excerpt(segment, engine)
+        return engine
 
 
 def _remembered(answers: dict[Key, T], key: Key, read: Callable[[], T]) -> T:

@@ -30,6 +30,7 @@ from gossipbook.replica.packed.rows import (
     count_through,
     entries_of,
     key_of,
+    play,
     rows_of,
     split,
 )
@@ -59,14 +60,15 @@ class SegmentWriter:
         ``same`` is an old segment with these rows. Yields the work of each step.
         """
         engine, step = self.engine, self.segments.windows.step
-        apply = engine.apply
         for at in range(0, len(rows), step):
             part = rows[at : at + step]
-            for hlc, key, command in part:
-                apply(key, command, hlc >> 16)
+            play(engine, part)
             yield len(part)
         if rows:
-            self.engine = self.segments.append(engine, rows, same)
+            segments = self.segments
+            self.engine = segments.append(engine, rows, same)
+            if segments.verified_count == len(segments.all) - 1:
+                segments.verified_count += 1
             yield len(rows)
         return engine
 

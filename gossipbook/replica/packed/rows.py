@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 import cbor2
 
 from gossipbook.book.level import Key
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
@@ -90,6 +91,12 @@ def entries_of(rows: Iterable[Row], revision: Revision) -> list[Entry]:
         entry.decoded = ((revision.number, tuple([row[1:] for row in group])),)
         entries.append(entry)
     return entries
+
+
+def play(engine: MatchingEngine, rows: Iterable[Row]) -> None:
+    apply = engine.apply
+    for hlc, key, command in rows:
+        apply(key, command, hlc >> 16)  # as ``Entry.time_ms``
 
 
 def pack_rows(rows: Sequence[Row], numbers: Mapping[PeerId, int]) -> bytes:

@@ -4,13 +4,14 @@ A read decodes the segment into an engine of its own, without matching. That tak
 long for a single item. So what is rare in a segment is also kept in decoded form, as its excerpt.
 """
 
+import zlib
 from array import array
 from bisect import bisect_left
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from operator import itemgetter
-from typing import NamedTuple
+from itertools import accumulate
+from operator import itemgetter, sub
+from typing import Any, NamedTuple
 
 from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.events import Event, Fill, OrderStatus, Trade
@@ -18,6 +19,8 @@ from gossipbook.book.handoff import Results
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.encoding import Encodable
+from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
@@ -58,9 +61,18 @@ class Account(NamedTuple):
     traded: AuthorTotals
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Excerpt(NamedTuple):
+    """What is rare in a segment. A field is None if it would be long."""
+
+    trades: list[Trade] | None
+    own: OwnExcerpt | None
+
+
+@dataclass(slots=True, eq=False, repr=False)
 class Segment:
-    """The commands of a market in ``range(start, end)``. Methods raise CorruptHistory."""
+    """The commands of a market in ``range(start, end)``. Only what it keeps for reads ever
+    changes. Methods raise CorruptHistory.
+    """
 
     start: int
     end: int
@@ -71,18 +83,70 @@ class Segment:
     """The sorted table to which the packed keys refer."""
     snapshot: bytes
     commands: bytes
+    outcomes: bytes
     results: bytes
     totals: bytes
     orders: "array[int]"
     """The sorted key codes of the orders that have closed here, or rest afterwards."""
     fates: bytes
     closed_states: bytes
-    trades: list[Trade] | None = None
-    own: OwnExcerpt | None = None
-    """These two are the excerpt; None if they would be long."""
+    checksum: int = field(init=False)
+    """Of all the fields above, from the moment at which they were made."""
+    excerpt: Excerpt | None = None
+    """None in a segment from a cache, until it is first decoded for a read."""
     read_statuses: dict[Key, OrderStatus | None] = field(default_factory=dict)
     read_outcomes: dict[Key, Event | None] = field(default_factory=dict)
     """These two have the answers to the latest reads of single items."""
+
+    def __post_init__(self) -> None:
+        numbers = self.start, self.end, self.last_key, self.trade_count, self.is_timed
+        self.checksum = 0
+        for part in (repr(numbers).encode(), *self.authors, *self._parts, bytes(self.orders)):
+            self.checksum = zlib.crc32(part, self.checksum)
+
+    @property
+    def _parts(self) -> tuple[bytes, ...]:
+        packed = self.snapshot, self.commands, self.outcomes, self.results, self.totals
+        return *packed, self.fates, self.closed_states
+
+    def fields(self) -> list[Encodable]:
+        """Return the fields for a summary."""
+        numbers = self.start, self.end, self.trade_count, int(self.is_timed), self.checksum
+        orders = zlib.compress(array("Q", map(sub, self.orders, (0, *self.orders))), 1)
+        return [*numbers, *self.last_key, self.authors, orders, *self._parts]
+
+    @staticmethod
+    def of_fields(
+        fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[PeerId]]
+    ) -> "Segment":
+        """Return the segment with these ``fields``. Raises EncodingError."""
+        if [*map(type, fields)] != [*[int] * 6, bytes, int, list, *[bytes] * 8]:
+            raise EncodingError("a segment of a summary is malformed")
+        start, end, trade_count, is_timed, checksum, hlc, author, seq, authors, *packed = fields
+        gaps, snapshot, commands, outcomes, results, totals, fates, closed_states = packed
+        try:
+            orders = array("Q", accumulate(array("Q", zlib.decompress(gaps))))
+        except (zlib.error, ValueError, OverflowError) as error:
+            raise EncodingError(f"the orders of a segment are malformed: {error}") from None
+        segment = Segment(
+            start=start,
+            end=end,
+            last_key=(hlc, author, seq),
+            trade_count=trade_count,
+            is_timed=bool(is_timed),
+            authors=tuple(read_keys(authors)),
+            snapshot=snapshot,
+            commands=commands,
+            outcomes=outcomes,
+            results=results,
+            totals=totals,
+            orders=orders,
+            fates=fates,
+            closed_states=closed_states,
+        )
+        if segment.checksum != checksum:
+            raise EncodingError("a segment was corrupt before it was summarized")
+        return segment
 
     def __len__(self) -> int:
         return self.end - self.start
@@ -107,15 +171,20 @@ class Segment:
 
     def has_results_of(self, other: "Segment") -> bool:
         """Return whether the same commands have had the same effects in another segment."""
-        return (self.results, self.authors) == (other.results, other.authors)
+        is_same = (self.outcomes, self.results) == (other.outcomes, other.results)
+        return is_same and self.authors == other.authors
 
-    def decode(self, market: Market) -> MatchingEngine:
-        """Return an engine with this segment's history, for queries."""
-        outcomes, record_counts, keys, codes, lots = unpack(self.results)
+    def unpack_results(self) -> Results:
+        record_counts, keys, codes, lots = unpack(self.results)
         states = zip(keys_of(self.orders, self.authors), unpack(self.closed_states), strict=True)
         closed = {key: state for key, state in states if state is not None}
         keys = keys_of(keys, self.authors)
-        results = Results(outcomes, record_counts, keys, codes, lots, closed, self.is_timed)
+        outcomes = unpack(self.outcomes)
+        return Results(outcomes, record_counts, keys, codes, lots, closed, self.is_timed)
+
+    def decode(self, market: Market) -> MatchingEngine:
+        """Return an engine with this segment's history, for queries."""
+        results = self.unpack_results()
         hlcs, command_keys, commands = zip(*self.rows(), strict=True)
         engine = MatchingEngine(market, begin=unpack(self.snapshot))
         engine.restore(command_keys, commands, map(hlc_milliseconds, hlcs), results)
@@ -127,8 +196,6 @@ def pack_segment(
     rows: Sequence[Row],
     *,
     snapshot: bytes,
-    owner: PeerId | None,
-    sparse: int,
     same: Segment | None = None,
 ) -> Segment:
     """Return the segment of an engine that began at the packed ``snapshot``, and has applied
@@ -136,8 +203,7 @@ def pack_segment(
     """
     results, traded = engine.export(), engine.all_totals()
     command_keys = [*map(itemgetter(1), rows)]
-    mentions = Counter(map(itemgetter(0), [*command_keys, *results.keys]))
-    authors = tuple(sorted(mentions))
+    authors = tuple(sorted(set(map(itemgetter(0), [*command_keys, *results.keys]))))
     numbers = {author: number for number, author in enumerate(authors)}
     last_seqs = dict(map(itemgetter(0, 1), command_keys))
     states = _states_by_code(engine, results.closed, numbers)
@@ -145,10 +211,7 @@ def pack_segment(
     closed_states = [*map(states.__getitem__, orders)]
     record_keys = key_codes(results.keys, numbers)
     trade_count = sum(map((0).__lt__, results.codes))
-    limit, end = len(rows) // sparse, engine.totals.commands
-    own = None
-    if owner is not None and 0 < mentions[owner] <= 2 * limit:
-        own = _own_excerpt(engine, owner, command_keys, 2 * limit)
+    end = engine.totals.commands
     return Segment(
         start=end - len(rows),
         end=end,
@@ -158,15 +221,12 @@ def pack_segment(
         authors=authors,
         snapshot=snapshot,
         commands=same.commands if same and same.authors == authors else pack_rows(rows, numbers),
-        results=pack(
-            [results.outcomes, results.record_counts, record_keys, results.codes, results.lots]
-        ),
+        outcomes=pack(results.outcomes),
+        results=pack([results.record_counts, record_keys, results.codes, results.lots]),
         totals=pack([[last_seqs.get(key, -1), *traded.get(key, NOTHING)] for key in authors]),
         orders=array("Q", orders),
         fates=bytes([RESTING if state is None else state & 1 for state in closed_states]),
         closed_states=pack(closed_states),
-        trades=engine.trades() if 0 < trade_count <= limit else None,
-        own=own,
     )
 
 
@@ -180,13 +240,24 @@ def _states_by_code(
     return states
 
 
-def _own_excerpt(
-    engine: MatchingEngine, owner: PeerId, command_keys: Sequence[Key], limit: int
-) -> OwnExcerpt | None:
+def excerpt_of(
+    segment: Segment, engine: MatchingEngine, *, owner: PeerId | None, sparse: int
+) -> Excerpt:
+    """Return what occurs once in ``sparse`` commands at most. ``engine`` has the history."""
+    limit = len(segment) // sparse
+    own = None
+    if owner is not None and owner in segment.authors:
+        own = _own_excerpt(engine, owner, 2 * limit)
+    return Excerpt(engine.trades() if 0 < segment.trade_count <= limit else None, own)
+
+
+def _own_excerpt(engine: MatchingEngine, owner: PeerId, limit: int) -> OwnExcerpt | None:
+    if (command_keys := engine.few_keys_of(owner, limit)) is None:
+        return None
     fills = engine.fills(owner, last=limit + 1)
     if len(fills) > limit:
         return None
-    outcomes = {key: engine.outcome(key) for key in command_keys if key[0] == owner}
+    outcomes = {key: engine.outcome(key) for key in command_keys}
     return OwnExcerpt(
         trades=engine.trades(author=owner),
         fills=fills,

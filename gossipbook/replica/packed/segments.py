@@ -15,9 +15,9 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
-from gossipbook.replica.market import UnsealedPast
-from gossipbook.replica.packed.rows import Row, pack, unpack
-from gossipbook.replica.packed.segment import RESTING, Segment, pack_segment
+from gossipbook.replica.market import CorruptHistory, UnsealedPast
+from gossipbook.replica.packed.rows import Row, pack, play, unpack
+from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
 from gossipbook.replica.packed.windows import Windows
 from gossipbook.replica.trade_sums import NOTHING, add_totals
 
@@ -42,7 +42,12 @@ class Segments:
         self.windows = windows
         self.all: list[Segment] = []
         self.traded: dict[PeerId, AuthorTotals] = {}
-        self._snapshot = _NO_SNAPSHOT
+        self.snapshot = _NO_SNAPSHOT
+        """The packed book after the segments."""
+        self.verified_count = 0
+        """The number of leading segments that a fresh engine has matched. The others come from the
+        live one, whose memory has had more time to become corrupt.
+        """
         self._outcomes = b""
         # Each author's visits, as length << 32 | segment number << 1 | has traded. Copies of this
         # object share the arrays, so none is ever changed.
@@ -65,9 +70,7 @@ class Segments:
     @property
     def as_past(self) -> UnsealedPast:
         """What a live market knows of the present segments."""
-        return UnsealedPast(
-            self.last_key, partial(_engine, self.market, self._snapshot, self._past)
-        )
+        return UnsealedPast(self.last_key, partial(_engine, self.market, self.snapshot, self._past))
 
     @property
     def _past(self) -> Past:
@@ -85,37 +88,66 @@ class Segments:
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
-        segment = pack_segment(
-            engine,
-            rows,
-            snapshot=self._snapshot,
-            owner=self.owner,
-            sparse=self.windows.sparse,
-            same=same,
-        )
+        segment = pack_segment(engine, rows, snapshot=self.snapshot, same=same)
+        self.add_excerpt(segment, engine)
         snapshot, successor = engine.rotate()
         engine.retire(is_final=False)
+        self._index(segment)
+        self.snapshot = pack(snapshot)
+        self._outcomes += engine.outcome_codes()
+        successor.past = self._past
+        return successor
+
+    def add_excerpt(self, segment: Segment, engine: MatchingEngine) -> None:
+        """Give a segment its excerpt, from the engine that has its history."""
+        segment.excerpt = excerpt_of(segment, engine, owner=self.owner, sparse=self.windows.sparse)
+
+    def restore(self, segments: Sequence[Segment], snapshot: bytes) -> None:
+        """Give an empty object the segments of a summary, and the book after them."""
+        for segment in segments:
+            self._index(segment)
+        self._outcomes = b"".join([unpack(segment.outcomes) for segment in segments])
+        self.snapshot, self.verified_count = snapshot, len(segments)
+
+    def _index(self, segment: Segment) -> None:
         for author, last_seq, traded in segment.accounts():
             length = max(last_seq + 1, self.length_of(author))
             visit = length << 32 | len(self.all) << 1 | (traded != NOTHING)
             self._visits[author] = self._visits.get(author, array("Q")) + array("Q", [visit])
             self._add_traded(author, traded, 1)
         self.all.append(segment)
-        self._snapshot = pack(snapshot)
-        self._outcomes += engine.outcome_codes()
-        successor.past = self._past
-        return successor
+
+    def verify_next(self) -> Iterator[None]:
+        """Match the first segment that is not verified in a fresh engine, and yield after each
+        step. Raises CorruptHistory unless that has the same results, and leaves the same book.
+        """
+        count = self.verified_count + 1
+        segment = self.all[count - 1]
+        after = self.all[count].snapshot if count < len(self.all) else self.snapshot
+        engine, rows = _engine(self.market, segment.snapshot, self._past), segment.rows()
+        for at in range(0, len(rows), self.windows.step):
+            yield
+            play(engine, rows[at : at + self.windows.step])
+        yield
+        results = engine.export()._replace(is_timed=segment.is_timed)
+        is_same = results == segment.unpack_results() and engine.snapshot() == unpack(after)
+        traded = {author: totals for author, _, totals in segment.accounts() if totals != NOTHING}
+        if not is_same or traded != engine.all_totals():
+            raise CorruptHistory(f"commands {segment.start} to {segment.end} had other results")
+        engine.retire()
+        self.verified_count = count
 
     def prefix(self, count: int) -> Generator[int, None, "Segments"]:
         """Return a copy with the first ``count`` segments. Yields the work of each step."""
         kept = copy(self)
         kept.all, kept.traded, kept._visits = self.all[:count], {**self.traded}, {**self._visits}
         for segment in reversed(self.all[count:]):
-            kept._snapshot = segment.snapshot
+            kept.snapshot = segment.snapshot
             for author, _, traded in segment.accounts():
                 kept._visits[author] = kept._visits[author][:-1]
                 kept._add_traded(author, traded, -1)
             yield len(segment.authors)
+        kept.verified_count = min(count, self.verified_count)
         kept._outcomes = self._outcomes[: kept.command_count]
         return kept
 

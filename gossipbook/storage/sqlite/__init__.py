@@ -6,6 +6,7 @@ Modules, in reading order::
     tables, writes and reads     schema.py, database.py, reader.py
     files and consistent copies  files.py, snapshot.py, archive.py
     the ledger                   ledger_file.py
+    the cache for a quick start  cache_file.py, cached_rows.py
     reading corrupt files        salvage.py, ledger_salvage.py, defensive_mode.py
 """
 

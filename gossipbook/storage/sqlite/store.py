@@ -37,9 +37,10 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.stored import StoredState, Write, without_pruned
+from gossipbook.replica.stored import PagedState, StoredState, Write, without_pruned
 from gossipbook.storage.environment import NO_ROOM, condition_of, explain
 from gossipbook.storage.member_names import save_names
+from gossipbook.storage.sqlite.cache_file import CacheFile
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
@@ -123,7 +124,7 @@ class OpenSqliteStore:
     ) -> None:
         self._path = absolute(store.path)
         self._keep_all = store.keep == "all"
-        self._packs = store._packs
+        self._cache = CacheFile(self._path, genesis.network_id, peer_id) if store._packs else None
         self._has_trusted_checkpoint = store.checkpoint is not None
         self.genesis = genesis
         """The network that the file belongs to."""
@@ -150,7 +151,7 @@ class OpenSqliteStore:
                 self._path,
             )
         try:
-            self.stored = self._file.load(packs=self._packs)
+            self.stored = self._load(self._file)
         except OtherNetwork as error:
             self.close()
             if error.held is None or not is_same_lineage(error.held, self.genesis):
@@ -174,6 +175,15 @@ class OpenSqliteStore:
             )
         for problem in self.stored.damage:
             log.warning("%s: %s", self._path, problem)
+
+    def _load(self, file: LogFile) -> StoredState:
+        """Load the file, with the help of its cache if that fits. A useless cache is deleted."""
+        if self._cache is None:
+            return file.load()
+        stored = file.load(packs=True, summary=self._cache.read())
+        if not isinstance(stored, PagedState) or stored.summary is None:
+            self._cache.discard()
+        return stored
 
     def _reconcile_network(self, held: Genesis) -> list[str]:
         """Resolve a mismatch between the file's network, ``held``, and the requested network.

@@ -17,6 +17,7 @@ from campaigns.fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
 from campaigns.fuzz.pool import pool_of
 from campaigns.fuzz.scenarios import scripts
 from campaigns.fuzz.script import ATTACKERS, MEMBERS_ONLY
+from campaigns.fuzz.targets import CACHE_STAMP
 from reference.authors import GENESIS
 from support.message_examples import (
     CERTIFICATE,
@@ -32,7 +33,9 @@ from support.message_examples import (
     UPGRADED,
     WITNESSES,
 )
+from support.old_replicas import OldReplica
 from support.scenario import trade
+from support.tiny_windows import tiny_windows
 
 import gossipbook as gb
 from gossipbook.book.holdings import inherited, pack_holdings
@@ -52,6 +55,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.approval_payload import CONSENT, encode_listing
 from gossipbook.replica.extension import MarketLedger
 from gossipbook.replica.revisions.market_table import Approval
+from gossipbook.storage.sqlite.cache_file import write_cache
 from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames
 from gossipbook.transport.framing import framed
@@ -306,6 +310,19 @@ def _salvaged() -> Iterator[bytes]:
     yield bytes([6, 76, 1, 0x81, 0x80, 0]) + bytes(33)  # a row that overflows its page
 
 
+def _caches() -> Iterator[bytes]:
+    """Yield each record of a small cache, and the whole file."""
+    with tiny_windows():
+        old = OldReplica()
+        old.write(old.owner, Placement(0, BUY, 1, 1, 0))
+        old.trade(4)
+        records = [*old.packer.summarize()]
+    yield from records
+    file = io.BytesIO()
+    write_cache(file, CACHE_STAMP, records)
+    yield file.getvalue()
+
+
 def _handshakes() -> Iterator[bytes]:
     keypair = Keypair.from_seed(b"\x01" * 32)
     for genesis in (GENESIS, MEMBERS_ONLY):
@@ -373,5 +390,6 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "missed": _missed,
     "revisions": lambda: REVISIONS,
     "salvage": _salvaged,
+    "cache": _caches,
     "protocol": scripts,
 }

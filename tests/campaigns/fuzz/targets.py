@@ -71,6 +71,7 @@ from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.revisions.revising import revised
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
+from gossipbook.storage.sqlite.cache_file import MARK, read_cache, write_cache
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
 from gossipbook.transport.address import MAX_ADDRESS_BYTES, dial_address_of, parse
 from gossipbook.transport.framing import HEAD_BYTES, FrameReader, framed
@@ -92,6 +93,8 @@ from gossipbook.util.toml import parse_table
 MAX_BYTES = 1 << 20
 NETWORK = GENESIS.network_id
 AUTHOR = PeerId(NETWORK)  # any 32 bytes
+
+CACHE_STAMP = b"stamp"
 
 ANOTHER_NETWORK = Genesis("another", GENESIS.markets)
 
@@ -498,6 +501,17 @@ def protocol(data: bytes) -> None:
     script.play(data)
 
 
+def cache(data: bytes) -> None:
+    """Check that reading a cache raises only EncodingError, whether or not its hash is right."""
+    hashed = io.BytesIO()
+    write_cache(hashed, CACHE_STAMP, [data])
+    with suppress(EncodingError):
+        read_cache(hashed, CACHE_STAMP)
+    with suppress(EncodingError):
+        read_cache(io.BytesIO(data), CACHE_STAMP)
+        assert data.startswith(MARK), "accepted a file that is not ours"
+
+
 class Target(NamedTuple):
     """A function to fuzz, its maximum input size, and its share of all inputs."""
 
@@ -537,6 +551,7 @@ TARGETS: dict[str, Target] = {
     "missed": Target(ledger_targets.missed, 512, 20),
     "revisions": Target(ledger_targets.revisions, 256, 10),
     "salvage": Target(ledger_targets.salvage, 512, 10),
+    "cache": Target(cache, 2_048, 10),
     "protocol": Target(protocol, 512, 10),  # each input runs two peers until they converge
 }
 """The fuzz targets by name."""

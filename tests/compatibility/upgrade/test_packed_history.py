@@ -28,6 +28,7 @@ INCIDENTS = (
     "packed pages",
     "swaps",
     "logs resumed from pages",
+    "cached starts",
     "forks",
     "repairs",
     "busted trades",

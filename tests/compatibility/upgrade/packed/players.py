@@ -1,9 +1,11 @@
 """Players: a replica of 0.14 or of this version, with a store file, that a story drives."""
 
+from collections import deque
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest.mock import patch
 
 from compatibility.upgrade.packed.stories import OWNER, Story
 from reference.authors import START_MS
@@ -11,6 +13,7 @@ from reference.authors import START_MS
 import gossipbook as gb
 from gossipbook.log.entry import Entry
 from gossipbook.replica.stored import restored
+from gossipbook.storage.sqlite.cache_file import CacheFile
 
 ALL_COMMANDS = 1 << 62
 
@@ -117,7 +120,23 @@ class PackingPlayer(Player):
     """The replica of this version, which must be created within ``tiny_windows``."""
 
     def __init__(self, story: Story, path: Path) -> None:
+        self._cache = CacheFile(path, story.genesis(gb).network_id, OWNER)
+        self._start_count = 0
         super().__init__(gb, story, path)
+
+    def save(self) -> None:
+        super().save()
+        packer = self.replica.packer
+        if not self.replica.has_pending_work:
+            deque(packer.verify(), maxlen=0)
+            assert not packer.unverified_count and not self.replica.guard.take_faults()
+            assert self._cache.write([*packer.summarize()])
+
+    def restart(self) -> None:
+        """Restart as after a kill, which leaves the cache of an earlier step."""
+        super().save()
+        with patch.object(self, "save"):
+            super().restart()
 
     def history(self, symbol: str) -> Any:
         return self.replica.history(symbol)
@@ -138,7 +157,10 @@ class PackingPlayer(Player):
             self.updates += replica.packer.step(replica.moment(now_us, self.now_ms))
 
     def _load(self) -> Any:
-        stored = self._file.load(packs=True)
+        self._start_count += 1
+        summary = self._cache.read() if self._start_count % 3 else None
+        stored = self._file.load(packs=True, summary=summary)
+        assert stored.summary is summary, "the cache does not fit its store"
         return restored(self.genesis, stored, local_ms=self.now_ms, owner=OWNER, packs=True)
 
     def _recheck(self, market: Any, seed: int) -> Any:

@@ -43,7 +43,7 @@ def test_read_during_a_replay_repairs_and_loses_no_late_order(old):
 
 def test_corrupt_latest_snapshot_is_repaired_once_it_is_part_of_a_segment(old):
     segments = old.history.segments
-    segments._snapshot = flipped(segments._snapshot)
+    segments.snapshot = flipped(segments.snapshot)
     old.trade(3)
     assert old.replica.queries.trades("AAA") == old.model().all_trades()
     old.replica.queries.commands("AAA")

@@ -1,0 +1,140 @@
+"""Keeps the cache of a built-in store up to date, in the background (``sqlite/cache_file.py``).
+
+Corrupt memory must not outlive a restart. So a segment that was cut from the live engine is matched
+once more before it is cached, and any doubt about the books discards the cache.
+
+Both that check and the encoding run in short steps, with pauses between them. The file is written
+in a thread of its own, so no ``submit`` waits for it.
+"""
+
+from collections.abc import Callable, Iterator
+from math import inf
+from typing import TYPE_CHECKING, TypeVar
+
+import trio
+
+from gossipbook.peer.driver import Driver
+from gossipbook.replica.packed.packer import Packer
+from gossipbook.util.clocks import is_virtual_time
+
+if TYPE_CHECKING:
+    from gossipbook.storage.sqlite.cache_file import CacheFile
+
+T = TypeVar("T")
+
+REVIEW_S = 1.0
+"""The least interval between two looks at the replica."""
+
+WRITE_GAP_S = 60.0
+"""The least interval between two writes of a running peer."""
+
+STALE_SHARE = 32
+"""The file is written once a start would have to replay one in this many commands."""
+
+TURN_S = 0.002
+PAUSE_FACTOR = 4
+"""After each turn of work, the task pauses for this many times as long."""
+
+CLOSING_COMMANDS = 100_000
+"""A closing peer checks at most this many commands. With more, it leaves the cache as it is."""
+
+
+class CacheKeeper:
+    """The task that writes one peer's cache."""
+
+    def __init__(
+        self, driver: Driver, packer: Packer, file: "CacheFile", nursery: trio.Nursery
+    ) -> None:
+        self._driver = driver
+        self._protocol = driver.protocol
+        self._replica = driver.protocol.replica
+        self._packer = packer
+        self._file = file
+        self._nursery = nursery
+        self._saved_count = packer.cached_count  # the replica's ``applied_count`` in the file
+        self._doubt_count = self._count_doubts()
+        self._review_s = self._write_s = -inf  # the earliest times for the next ones
+        self._lock = trio.Lock()
+        self._scope = trio.CancelScope()
+
+    def review(self) -> None:
+        """Start the task if it has work. The driver calls this after each timer."""
+        if self._packer.is_old or self._protocol.statistics.audits:
+            now_s = trio.current_time()
+            if now_s >= self._review_s and not (self._lock.locked() or self._driver.closing):
+                self._review_s = now_s + REVIEW_S
+                if self._has_doubt() or self._packer.unverified_count or self._is_due():
+                    self._nursery.start_soon(self._run)
+
+    async def close(self) -> None:
+        """Update the file for the next start. The driver must be closed, and the call shielded."""
+        self._scope.cancel()
+        async with self._lock:
+            await self._discard_if_in_doubt()
+            is_short = self._packer.unverified_count <= CLOSING_COMMANDS
+            if is_short and self._stale_count() >= self._packer.windows.kept:
+                await self._pace(self._packer.verify())
+                await self._write()
+
+    @trio.lowlevel.enable_ki_protection
+    async def _run(self) -> None:
+        async with self._lock:
+            if self._driver.closing:
+                return
+            with trio.CancelScope() as self._scope:
+                await self._discard_if_in_doubt()
+                await self._pace(self._packer.verify())
+                if self._is_due():
+                    await self._write()
+
+    def _count_doubts(self) -> int:
+        return self._protocol.statistics.audits + self._replica.rebuilt_count
+
+    def _has_doubt(self) -> bool:
+        return self._count_doubts() != self._doubt_count
+
+    async def _discard_if_in_doubt(self) -> None:
+        if self._has_doubt():
+            self._doubt_count, self._saved_count = self._count_doubts(), 0
+            with trio.CancelScope(shield=True):
+                await _blocking(self._file.discard)
+
+    def _stale_count(self) -> int:
+        """Return about how many commands the next start would have to match."""
+        return self._replica.applied_count - self._saved_count if self._packer.is_old else 0
+
+    def _is_due(self) -> bool:
+        if trio.current_time() < self._write_s:
+            return False
+        packed_count, live_count = self._packer.command_counts()
+        return self._stale_count() >= max(1, packed_count // STALE_SHARE, live_count)
+
+    async def _write(self) -> None:
+        """Write the file, unless the books lack entries or are in doubt."""
+        self._driver.apply_pending()
+        protocol, applied_count = self._protocol, self._replica.applied_count
+        if self._replica.has_pending_work or self._packer.unverified_count:
+            return
+        if self._has_doubt() or protocol.divergences.doubts_books(protocol.links):
+            return
+        self._write_s = trio.current_time() + WRITE_GAP_S
+        records = await self._pace(self._packer.summarize())
+        if await _blocking(lambda: self._file.write(records)):
+            self._saved_count = applied_count
+
+    async def _pace(self, steps: Iterator[T]) -> list[T]:
+        """Return the results of all steps. While the peer runs, they leave it most of the time."""
+        results, began_s = [], trio.current_time()
+        for result in steps:
+            results.append(result)
+            if (spent_s := trio.current_time() - began_s) >= TURN_S or is_virtual_time():
+                await trio.sleep(0 if self._driver.closed else PAUSE_FACTOR * spent_s)
+                began_s = trio.current_time()
+        return results
+
+
+async def _blocking(call: Callable[[], T]) -> T:
+    """Run a call to its end in a thread, unless time is virtual."""
+    if is_virtual_time():
+        return call()
+    return await trio.to_thread.run_sync(call)

@@ -1,0 +1,112 @@
+"""``STORE.cache``: a summary of an old market without witnesses, which shortens the next start.
+
+The store stays the only truth. The file may be deleted at any time, and is read only at a start.
+Whatever is wrong with it costs a full start, so it is neither synced nor renamed into place::
+
+    mark, hash of the stamp and the records, then each record after its size
+
+The stamp names the release, the network and the peer. A file without the mark is somebody else's,
+and is never changed.
+"""
+
+import os
+import shutil
+import stat
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from importlib import import_module
+from pathlib import Path
+from typing import BinaryIO
+
+from blake3 import blake3
+
+from gossipbook.errors import EncodingError
+from gossipbook.identity import PeerId
+from gossipbook.replica.packed.summary import Summary, read_summary
+
+MARK = b"gossipbook cache\0"
+
+SPARE_BYTES = 64 * 1_048_576
+"""The room that a cache leaves on its disk, so that it never makes a write of the store fail."""
+
+_HASH_BYTES = 32
+_SIZE_BYTES = 8
+
+
+class CacheFile:
+    """The cache of one store, whose lock covers it too. Methods block, and raise no OSError."""
+
+    def __init__(self, store: Path, network_id: bytes, peer_id: PeerId) -> None:
+        self.path = Path(f"{store}.cache")
+        release = import_module("gossipbook").__version__  # a plain import would point upward
+        self._stamp = f"{release} {sys.byteorder} ".encode() + network_id + peer_id
+
+    def read(self) -> Summary | None:
+        """Return the summary; None unless the file is intact, and has our stamp."""
+        with suppress(OSError, EncodingError):
+            if self._is_ours():
+                with open(self.path, "rb") as file:
+                    return read_cache(file, self._stamp)
+        return None
+
+    def write(self, records: Sequence[bytes]) -> bool:
+        """Replace the file with a summary's records, and return whether that has succeeded."""
+        try:
+            if os.path.lexists(self.path) and not self._is_ours():
+                return False
+            if shutil.disk_usage(self.path.parent).free < sum(map(len, records)) + SPARE_BYTES:
+                return False
+            with open(os.open(self.path, _WRITE_FLAGS, 0o600), "wb") as file:
+                write_cache(file, self._stamp, records)
+        except OSError:
+            self.discard()
+            return False
+        return True
+
+    def discard(self) -> None:
+        """Delete the file if it is ours."""
+        with suppress(OSError):
+            if self._is_ours():
+                self.path.unlink()
+
+    def _is_ours(self) -> bool:
+        """Return whether the file has our mark. A kill may have left it empty. Raises OSError."""
+        if not stat.S_ISREG(self.path.lstat().st_mode):
+            return False
+        with open(self.path, "rb") as file:
+            return file.read(len(MARK)) in (MARK, b"")
+
+
+_WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | getattr(os, "O_BINARY", 0)
+
+
+def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
+    """Overwrite a file from its start, so that it never lacks the mark once it has had it."""
+    hasher = blake3(stamp)
+    parts = [part for record in records for part in (len(record).to_bytes(_SIZE_BYTES), record)]
+    for part in parts:
+        hasher.update(part)
+    file.write(MARK + hasher.digest())
+    file.writelines(parts)
+    file.truncate()
+
+
+def read_cache(file: BinaryIO, stamp: bytes) -> Summary:
+    """Decode a file of ``write_cache``. Raises EncodingError."""
+    end = file.seek(0, os.SEEK_END)
+    file.seek(0)
+    head, hasher = file.read(len(MARK) + _HASH_BYTES), blake3(stamp)
+
+    def records() -> Iterator[bytes]:
+        while size := file.read(_SIZE_BYTES):
+            if int.from_bytes(size) > end - file.tell():
+                raise EncodingError("the cache ends inside a record")
+            record = file.read(int.from_bytes(size))
+            hasher.update(size).update(record)
+            yield record
+
+    summary = read_summary(records())
+    if head != MARK + hasher.digest():
+        raise EncodingError("the cache is damaged, or of another release, network or peer")
+    return summary
