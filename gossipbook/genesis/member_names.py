@@ -35,7 +35,7 @@ _SYMBOLS: Final = {
 _SHAPE: Final = re.compile(r"(?!S)(?:[L?]M*|D|S)+(?<!S)")
 
 # Unicode's default ignorable code points that are letters, marks or unassigned. They are invisible.
-_INVISIBLE: Final = re.compile(
+_INVISIBLE: Final = (
     r"[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2065\u3164\ufe00-\ufe0f\uffa0\ufff0-\ufff8"
     r"\U000e0000-\U000e0fff]"
 )
@@ -91,7 +91,7 @@ def is_member_name(name: object) -> bool:
         type(name) is str
         and len(name) <= MAX_MEMBER_NAME_LENGTH
         and _SHAPE.fullmatch("".join(map(_symbol, name))) is not None
-        and _INVISIBLE.search(name) is None
+        and re.search(_INVISIBLE, name) is None
         and is_normalized("NFC", name)
     )
 

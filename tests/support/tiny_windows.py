@@ -9,7 +9,6 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -124,7 +123,7 @@ def _patched(count: Callable[[str], object], page_entries: int = 3, **sizes: int
         return counted
 
     with ExitStack() as stack:
-        stack.enter_context(patch.object(windows, "CURRENT", replace(TINY, **sizes)))
+        stack.enter_context(patch.object(windows, "CURRENT", TINY._replace(**sizes)))
         stack.enter_context(patch.object(pages, "PAGE_ENTRIES", page_entries))
         stack.enter_context(patch.multiple(cache_keeper, REVIEW_S=0, WRITE_GAP_S=CACHE_GAP_S))
         for label, (owner, name) in _COUNTED.items():

@@ -11,6 +11,7 @@ A backlog waits like any deep replay (``deferrals.py``), and counts as deferred 
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
@@ -38,8 +39,7 @@ TIDIED_MARKETS = 4
 """The number of markets that each tidying visits in rotation, to pack those that are quiet now."""
 
 
-@dataclass(frozen=True, slots=True)
-class Moment:
+class Moment(NamedTuple):
     """What the markets need to know in one step of the replica."""
 
     now_us: int

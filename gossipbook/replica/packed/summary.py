@@ -15,8 +15,8 @@ This is no stored format: only the release that has written a summary reads it.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import islice
+from typing import NamedTuple
 
 from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError
@@ -37,31 +37,34 @@ RECORD_ITEMS = 256
 """The most pages or live entries in one record."""
 
 
-@dataclass(slots=True)
-class LogSummary:
+class LogSummary(NamedTuple):
     """A prefix of a log. Its pages have no bodies."""
 
     head_id: EntryId
-    pages: list[Page] = field(default_factory=list)
+    pages: list[Page]
 
     @property
     def length(self) -> int:
         return self.pages[-1].end if self.pages else 0
 
 
-@dataclass(slots=True)
 class MarketSummary:
-    segments: list[Segment] = field(default_factory=list)
-    snapshot: bytes = b""
-    rows: list[tuple[bytes, list[PeerId]]] = field(default_factory=list)
-    """The packed live commands, in parts, each with its table of authors."""
+    """The segments of one market, the book after them, and its live commands."""
+
+    def __init__(self) -> None:
+        self.segments: list[Segment] = []
+        self.snapshot = b""
+        self.rows: list[tuple[bytes, list[PeerId]]] = []
+        """The packed live commands, in parts, each with its table of authors."""
 
 
-@dataclass(slots=True)
 class Summary:
-    logs: dict[PeerId, LogSummary] = field(default_factory=dict)
-    markets: dict[int, MarketSummary] = field(default_factory=lambda: defaultdict(MarketSummary))
-    own_calls: PackedCalls = field(default_factory=PackedCalls)
+    """The decoded records. A new one describes an empty replica."""
+
+    def __init__(self) -> None:
+        self.logs: dict[PeerId, LogSummary] = {}
+        self.markets: dict[int, MarketSummary] = defaultdict(MarketSummary)
+        self.own_calls = PackedCalls()
 
 
 def summarize(
@@ -123,7 +126,7 @@ def read_summary(records: Iterable[bytes]) -> Summary:
         match decode(record, max_size=len(record)):
             case [int(kind), bytes(author), bytes(head_id), list(table)] if kind == _PAGES:
                 (key,) = _keys_in([author], keys)
-                log = summary.logs.setdefault(key, LogSummary(EntryId(head_id)))
+                log = summary.logs.setdefault(key, LogSummary(EntryId(head_id), []))
                 for page in table:
                     log.pages.append(_decode_page(page, first=log.length))
             case [int(kind), *fields] if kind == _CALLS:

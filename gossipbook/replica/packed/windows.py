@@ -1,10 +1,9 @@
 """The sizes at which history is packed. They affect a replica's cost, but never its results."""
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 
-@dataclass(frozen=True, slots=True)
-class Windows:
+class Windows(NamedTuple):
     """Sizes in commands, unless their names say otherwise."""
 
     young: int = 8_192

@@ -40,7 +40,7 @@ from gossipbook.storage.sqlite.schema import (
     is_valid,
 )
 
-_COPY_SUFFIX = re.compile(r"(\.(until|damaged)-\d+(-\d+)?)+$")
+_COPY_SUFFIX = r"(\.(until|damaged)-\d+(-\d+)?)+$"
 _UNTIL_SUFFIX = r"\.until-(\d+)(?:-\d+)?"
 
 
@@ -121,7 +121,7 @@ def _original(store: Path) -> Path:
     """Return the path of the original store, without the ``.until-N`` suffix of a copy. A copy uses
     the base files of its original.
     """
-    return store.parent / _COPY_SUFFIX.sub("", store.name)
+    return store.parent / re.sub(_COPY_SUFFIX, "", store.name)
 
 
 def _numbered_siblings(store: Path, suffix: str) -> list[tuple[int, Path]]:

@@ -18,7 +18,7 @@ from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock, block_id
 
 PAGE_BYTES = 4096
 
-_ROW_HEADER = re.compile(rb"[\x04-\x06]\x4c([\x01-\x06\x08\x09])([\x80-\xff]{0,2}[\x00-\x7f])")
+_ROW_HEADER = rb"[\x04-\x06]\x4c([\x01-\x06\x08\x09])([\x80-\xff]{0,2}[\x00-\x7f])"
 """A pattern for the SQLite record header of a ``blocks`` row. 0x4c is the type code of the 32-byte
 id; the groups capture the type codes of ``time_ms`` and ``data``.
 """
@@ -52,7 +52,7 @@ def salvage_blocks(path: Path) -> Iterator[LedgerBlock]:
         for pages in _layouts(file):
             number = 1
             while page := pages.read(number):
-                for header in _ROW_HEADER.finditer(page):
+                for header in re.finditer(_ROW_HEADER, page):
                     if (block := _read_block(pages, header)) is not None:
                         yield block
                 number += 1
