@@ -1,4 +1,4 @@
-"""Keeps the cache of a built-in store up to date, in the background (``sqlite/cache_file.py``).
+"""Keeps a store's cache (``storage/sqlite/cache_file.py``) up to date, in the background.
 
 Corrupt memory must not outlive a restart. So a segment that was cut from the live engine is matched
 once more before it is cached, and any doubt about the books discards the cache.

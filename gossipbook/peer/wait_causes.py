@@ -37,6 +37,13 @@ DIAGNOSIS_S = ONLINE_US / 1e6
 RECOVERY = Cause("recovery", "", patience_s=math.inf)
 """The waits after a lost store announce themselves, even if no call waits."""
 
+REPLAY = Cause(
+    "replay",
+    "catching up: old orders have arrived, and the history after them is being matched again",
+    log_level=logging.INFO,
+    repeats=True,
+)
+
 KEEPS_TRYING = "Check the addresses, or start those peers; this one keeps trying"
 
 NAME_A_PEER = (
@@ -81,6 +88,8 @@ class WaitCauses:
             return download._replace(call=call)
         if submission and (obstacle := protocol.submit_obstacle()):
             return self._cannot_sign(obstacle)._replace(call=submission)
+        if wait and protocol.replica.packer is not None and protocol.replica.packer.is_replaying:
+            return REPLAY._replace(call=wait)
         if wait and not (protocol.caught_up or protocol.freshness.has_all_seals):
             return self._behind()._replace(call=wait)
         if protocol.consensus.is_stalled:

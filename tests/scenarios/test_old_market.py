@@ -25,6 +25,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
+from gossipbook.peer.wait_causes import WaitCauses
 from gossipbook.services import metrics
 from gossipbook.services.web import subjects
 
@@ -103,6 +104,18 @@ async def test_page_metrics_and_prompt_never_complete_a_replay():
         assert [*metrics.families(metrics.read(ann))]
         assert (await Session(ann).answer("status")).lines
         assert is_replaying(ann)
+
+
+async def test_wait_for_a_replay_is_not_blamed_on_the_links():
+    async with (
+        late_order_on_its_way() as (ann, _, _),
+        replay_held_at(ann),
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(ann.wait_until_caught_up)
+        await trio.sleep(1)
+        assert "matched again" in WaitCauses(ann).find().text
+        nursery.cancel_scope.cancel()
 
 
 async def test_own_order_trades_during_a_replay_without_completing_it():

@@ -6,7 +6,8 @@ change passes the packer before and after the live markets apply it::
     pending entries --> set_aside --> live market, in place --> follow: pack if due
                             '-------> backlog --> deferred? --> replay, step by step --> swap
 
-A backlog waits like any deep replay (``deferrals.py``), and counts as deferred until its swap.
+A backlog waits like any deep replay (``replica/deferrals.py``), and counts as deferred until
+its swap.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
