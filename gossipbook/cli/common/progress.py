@@ -2,11 +2,14 @@
 
 import sys
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import TypeVar
 
 from rich.console import Console
 from rich.progress import Progress
 
+from gossipbook.util.progress import Report, displayed_by
 from gossipbook.util.terminal import unescaped
 
 Item = TypeVar("Item")
@@ -27,3 +30,19 @@ def progress_bar() -> Progress:
 def progress(items: Iterable[Item], what: str) -> Iterator[Item]:
     with progress_bar() as bar:
         yield from bar.track(items, description=what)
+
+
+@contextmanager
+def showing_stages() -> Iterator[None]:
+    """Show a bar during each stage of the work in this block (``util/progress.py``)."""
+    with ExitStack() as bars, displayed_by(partial(_stage_bar, bars)):
+        yield
+
+
+@contextmanager
+def _stage_bar(bars: ExitStack, name: str, total: int | None) -> Iterator[Report]:
+    bar = progress_bar()
+    bars.callback(bar.live.stop)  # an error may leave a stage suspended, and the cursor hidden
+    with bar:
+        task = bar.add_task(name, total=total)
+        yield lambda count: bar.update(task, completed=count)
