@@ -63,7 +63,7 @@ def back_up(store: Path, folder: Path) -> Iterator[Path]:
 
 def _verify_and_mark(store: Path, copy: Path) -> None:
     with open_copy(copy, store) as (file, _):
-        stored = file.read()
+        stored = file.read(packs=True)
         if not stored.damage:
             file.turn_into_backup(stored)
     if stored.damage:

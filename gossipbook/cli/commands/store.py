@@ -10,7 +10,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Line, print_lines, printable
-from gossipbook.cli.common.progress import progress
+from gossipbook.cli.common.progress import progress, showing_stages
 from gossipbook.cli.common.store_report import (
     beginning_fields,
     contents_fields,
@@ -102,7 +102,7 @@ def backup(store: str, folder: Path) -> None:
     Exits with 1, and makes no backup, if the store or its ledger is corrupt.
     """
     try:
-        with back_up(Path(store), folder) as copy:
+        with showing_stages(), back_up(Path(store), folder) as copy:
             with open_ledger(copy) as stored_ledger:
                 ledger = check_blocks(stored_ledger)
             if ledger.problems:

@@ -1,0 +1,73 @@
+"""The content of a store that no peer runs, which may be packed: its entries and its replica.
+
+A ``PagedState`` gives the same results here as the ``StoredState`` of the same file.
+"""
+
+from collections.abc import Iterator
+from dataclasses import fields
+
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import Entry
+from gossipbook.log.pages import PagedEntries
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.stored import PagedState, StoredState, restored
+from gossipbook.util.progress import stage
+
+
+def replayed(
+    genesis: Genesis, stored: StoredState, *, local_ms: int, owner: PeerId, packs: bool
+) -> Replica:
+    """Rebuild the replica, and apply all entries that are due at ``local_ms``. ``packs`` is as for
+    ``Replica``. The content stays as it is.
+    """
+    with stage("replaying the orders"):
+        if isinstance(stored, PagedState) and not (packs and _has_valid_pages(genesis, stored)):
+            stored = _unpacked(genesis, stored)
+        replica = restored(genesis, stored, local_ms=local_ms, owner=owner, packs=packs)
+        replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
+    return replica
+
+
+def stored_entries(genesis: Genesis, stored: StoredState) -> Iterator[Entry]:
+    """Yield all entries in the order of the store, void ones too. One page is decoded at a time."""
+    if not isinstance(stored, PagedState):
+        yield from stored.entries
+        return
+    recent: dict[PeerId, list[Entry]] = {author: [] for author in stored.prefixes}
+    for entry in stored.entries:
+        recent[entry.author].append(entry)
+    for author, prefix in stored.prefixes.items():
+        packed = PagedEntries(author, genesis.network_id, prefix.pages, [])
+        for page in prefix.pages:
+            yield from packed[page.first : page.end]
+        yield from recent[author]
+
+
+def stored_count(stored: StoredState) -> int:
+    """Return the number of ``stored_entries``."""
+    prefixes = stored.prefixes.values() if isinstance(stored, PagedState) else ()
+    return len(stored.entries) + sum(prefix.pages[-1].end for prefix in prefixes if prefix.pages)
+
+
+def _has_valid_pages(genesis: Genesis, stored: PagedState) -> bool:
+    """Return whether a replica would accept each packed entry. It takes pages unchecked, but a file
+    that is audited may have been written by anybody.
+    """
+    authors = {author for author, prefix in stored.prefixes.items() if prefix.pages}
+    if genesis.members is not None and not authors <= set(genesis.members):
+        return False
+    earliest_hlc = hlc_at(genesis.start_ms)
+    return all(
+        hlc >= earliest_hlc
+        for prefix in stored.prefixes.values()
+        for page in prefix.pages
+        for _, _, (hlc, *_) in page.fields()
+    )
+
+
+def _unpacked(genesis: Genesis, stored: PagedState) -> StoredState:
+    whole = StoredState(**{part.name: getattr(stored, part.name) for part in fields(StoredState)})
+    whole.entries = [*stored_entries(genesis, stored)]
+    return whole
