@@ -1,17 +1,15 @@
 """Verifies the signatures of a store's entries, votes and checkpoints, for `gossipbook audit`."""
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from gossipbook.errors import BadSignature
 from gossipbook.identity import short
-from gossipbook.log.entry import Entry, signature_is_valid
+from gossipbook.log.entry import signature_is_valid
 from gossipbook.replica.chain_gaps import is_placeholder
 from gossipbook.replica.checkpoint import CheckpointCertificate, proven, unsigned_certificate
+from gossipbook.replica.offline import stored_count, stored_entries
 from gossipbook.storage.offline_peer import StoredPeer
-
-Progress: TypeAlias = Callable[[Sequence[Entry]], Iterable[Entry]]
-"""A function that wraps the entries to be verified, for example to display a progress bar."""
+from gossipbook.util.progress import tracked
 
 
 class StoreFindings(NamedTuple):
@@ -24,14 +22,14 @@ class StoreFindings(NamedTuple):
     """
 
 
-def check_signatures(peer: StoredPeer, *, progress: Progress = iter) -> StoreFindings:
+def check_signatures(peer: StoredPeer) -> StoreFindings:
     """Verify all signatures in the store. The result lists the invalid ones, and the corruption
     that was found when the store was loaded.
     """
     unsigned, on_trust = _check_checkpoints(peer)
-    problems = [*peer.loaded.damage, *_bad_signatures(peer, progress), *unsigned]
+    problems = [*peer.loaded.damage, *_bad_signatures(peer), *unsigned]
     for part in peer.before_gaps:
-        found = _bad_signatures(part, progress)
+        found = _bad_signatures(part)
         problems += [problem for problem in found if problem not in problems]
     return StoreFindings(problems, on_trust)
 
@@ -41,10 +39,11 @@ def is_complete(peer: StoredPeer) -> bool:
     return peer.replica.checkpoints[0].number == peer.genesis.first_seal
 
 
-def _bad_signatures(peer: StoredPeer, progress: Progress) -> list[str]:
+def _bad_signatures(peer: StoredPeer) -> list[str]:
+    entries = stored_entries(peer.genesis, peer.loaded)
     problems = [
         f"log of {short(entry.author)}: entry {entry.seq}: bad signature"
-        for entry in progress(peer.loaded.entries)
+        for entry in tracked(entries, "verifying signatures", stored_count(peer.loaded))
         if not signature_is_valid(entry.author, entry.id, entry.signature)
     ]
     for proof in peer.loaded.proofs:

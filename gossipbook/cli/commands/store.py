@@ -3,14 +3,13 @@
 import json
 import os
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import click
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Line, print_lines, printable
-from gossipbook.cli.common.progress import progress, showing_stages
+from gossipbook.cli.common.progress import showing_stages
 from gossipbook.cli.common.store_report import (
     beginning_fields,
     contents_fields,
@@ -46,9 +45,10 @@ def audit(store: str, as_json: bool) -> None:
     Exits with 1, listing each problem, if the store is corrupt or archived entries cannot be
     verified. The store is not modified. It may be read-only, and its peer may be running.
     """
-    with open_whole_store(store) as (peer, stored_ledger):
-        ledger = check_blocks(stored_ledger)
-    in_store, on_trust = check_signatures(peer, progress=partial(progress, what="audit"))
+    with showing_stages():
+        with open_whole_store(store) as (peer, stored_ledger):
+            ledger = check_blocks(stored_ledger)
+        in_store, on_trust = check_signatures(peer)
     problems = [*in_store, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **contents_fields(peer)}
     report["begins_with"] = beginning_fields(
@@ -77,7 +77,7 @@ def members(store: str, as_json: bool) -> None:
 
     The store is not modified. It may be read-only, and its peer may be running.
     """
-    peer = read_store(store)
+    peer = read_store(store, packs=True)
     peer.names.update(load_member_names(absolute(Path(store))))
     load_names(peer, store)
     lines, fields = answer_members(peer)

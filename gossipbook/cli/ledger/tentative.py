@@ -18,7 +18,7 @@ TENTATIVE_WARNING = "these trades are tentative: a late order may change or remo
 
 def read_peer(store: str) -> StoredPeer:
     """Load a store. Raises UsageError if its network has witnesses, and StoreError."""
-    peer = read_store(store)
+    peer = read_store(store, packs=True)
     if peer.genesis.witnesses:
         raise gb.UsageError(
             f"{peer.genesis.name!r} has witnesses, so its trades become final; leave out "

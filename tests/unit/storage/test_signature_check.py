@@ -1,8 +1,7 @@
 """Offline verification of a store's signatures."""
 
 import sqlite3
-from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -11,10 +10,10 @@ from support.trio_peers import keypair
 from trio.testing import MockClock
 
 import gossipbook as gb
-from gossipbook.log.entry import Entry
 from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.schema import checksum_of
+from gossipbook.util.progress import Report, displayed_by
 
 GENESIS = gb.Genesis("audited", [gb.Market("ONE")])
 
@@ -39,15 +38,16 @@ def test_intact_store_is_complete_and_has_no_problems(store: Path) -> None:
     assert is_complete(peer)
 
 
-def test_progress_callback_receives_every_entry(store: Path) -> None:
-    seqs: list[int] = []
+def test_progress_is_reported_against_the_number_of_entries(store: Path) -> None:
+    totals: dict[str, int | None] = {}
 
-    def progress(entries: Sequence[Entry]) -> Sequence[Entry]:
-        seqs.extend(entry.seq for entry in entries)
-        return entries
+    def display(name: str, total: int | None) -> nullcontext[Report]:
+        totals[name] = total
+        return nullcontext(lambda _: None)
 
-    check_signatures(read_store(store), progress=progress)
-    assert seqs == [0, 1, 2]
+    with displayed_by(display):
+        check_signatures(read_store(store))
+    assert totals["verifying signatures"] == 3
 
 
 def test_invalid_signature_is_reported_with_author_and_sequence_number(store: Path) -> None:
