@@ -28,6 +28,7 @@ from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
+from gossipbook.util.progress import tracked
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
@@ -119,6 +120,7 @@ def backup(store: str, folder: Path) -> None:
 @click.command()
 @click.argument("store", type=STORE)
 @click.option("--output", type=click.Path(dir_okay=False), help="Default: STORE.tape.")
+@showing_stages()
 def record(store: str, output: str | None) -> None:
     """Export a STORE as a tape: the genesis, and every entry in merge order.
 
@@ -129,7 +131,7 @@ def record(store: str, output: str | None) -> None:
     """
     output = output or f"{store}.tape"
     _require_new(output)
-    peer = read_store(store)
+    peer = read_store(store, packs=True)
     if peer.loaded.damage != peer.archive_damage:
         raise gb.StoreError(
             f"{store} is corrupt ({peer.loaded.damage[0]}); run `gossipbook audit` for details, "
@@ -155,13 +157,14 @@ def _require_new(output: str) -> None:
 
 def _record(peer: StoredPeer, output: str) -> None:
     held = inspection.held_back_entries(peer)
-    entries = [entry for entry in inspection.merged_entries(peer) if entry.id not in held]
+    merged = tracked(inspection.merged_entries(peer), "writing the tape", peer.entry_count)
+    entries = (entry for entry in merged if entry.id not in held)
     seals, first = peer.final_seals, inspection.first_checkpoint(peer)
     unfinished = f"{output}.unfinished"
     checkpoint = first if first.number else None
     try:
         with open(unfinished, "wb") as file:
-            write_tape(
+            count = write_tape(
                 file, peer.genesis, entries, seals=seals, checkpoint=checkpoint, book_root=peer.root
             )
             file.flush()
@@ -173,7 +176,7 @@ def _record(peer: StoredPeer, output: str) -> None:
         raise gb.StoreError(
             f"{output} cannot be written: {explain(error)}, or name another file with --output"
         ) from error
-    click.echo(f"{output}: {len(entries):,} entries, {os.path.getsize(output):,} bytes")
+    click.echo(f"{output}: {count:,} entries, {os.path.getsize(output):,} bytes")
     if held:
         click.echo(f"entries left out because they are dated in the future: {len(held):,}")
     click.echo(f"book root  {peer.root.hex()}")
