@@ -187,12 +187,12 @@ def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredStat
     try:
         with closing(LogFile(path, genesis, peer_id)) as file:
             # Repairing here would let a second attempt run on what is left of the store.
-            if damage := file.read().damage:
+            if damage := file.read(packs=True).damage:
                 raise UsageError(
                     f"the store is corrupt ({damage[0]}); start its peer once, so that it repairs "
                     f"{os.fspath(store)} and fetches what is missing, or use the store of another "
                     "peer"
                 )
-            yield file, file.load(), genesis
+            yield file, file.load(packs=True), genesis
     except (sqlite3.Error, OSError) as error:
         raise StoreError(f"{path} cannot be written: {explain(error)}") from error

@@ -7,6 +7,7 @@ import click
 import gossipbook as gb
 from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.common.genesis_toml import read_toml
+from gossipbook.cli.common.progress import showing_stages
 from gossipbook.cli.common.terms import describe_changes, describe_markets
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.storage.continuation import continue_network, last_word
@@ -55,6 +56,7 @@ def print_last_word(store: str, key: str) -> None:
     is_flag=True,
     help="Continue with too few --word lines; final trades may be lost.",
 )
+@showing_stages()
 def continue_with(
     store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
 ) -> None:

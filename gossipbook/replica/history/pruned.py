@@ -9,20 +9,19 @@ are unknown until the peer adopts certified ones (``sync/totals_download.py``).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
 from functools import cache
 from heapq import merge
 from itertools import islice, repeat
-from typing import Any, Final, NamedTuple, get_args
+from typing import Any, Final, NamedTuple, Protocol, get_args
 
 from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import OrderState, OrderStatus
 from gossipbook.book.level import Key
-from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import expiry
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import Encodable, decode, encode
@@ -84,6 +83,24 @@ class ReissuedEntry(NamedTuple):
     seq: int
     kind: int
     payload: bytes
+
+
+class EndedMarket(Protocol):
+    """What a summary reads of the commands since the last one, as a ``MatchingEngine`` has it."""
+
+    @property
+    def market(self) -> Market: ...
+
+    @property
+    def applied_count(self) -> int: ...
+
+    def final_totals(self) -> TotalsByAuthor: ...
+
+    def order(self, key: Key) -> OrderStatus | None: ...
+
+    def closed_keys(self, author: PeerId) -> Iterator[Key]: ...
+
+    def closings(self, author: PeerId) -> Iterator[tuple[int, Key]]: ...
 
 
 class PrunedHistory:
@@ -189,7 +206,7 @@ class PrunedHistory:
     def end(
         self,
         number: int,
-        engines: Sequence[MatchingEngine],
+        engines: Sequence[EndedMarket],
         markets: Sequence[Market],
         *,
         keeps_tentative: bool = False,
@@ -204,7 +221,7 @@ class PrunedHistory:
         self._at[number] = self._next(engines, closed, markets)
         return self._at[number].totals
 
-    def advance(self, number: int, engines: Sequence[MatchingEngine], genesis: Genesis) -> None:
+    def advance(self, number: int, engines: Sequence[EndedMarket], genesis: Genesis) -> None:
         """Add the summary for the new checkpoint ``number``, which has the markets of ``genesis``.
         ``engines`` have applied the commands since the previous checkpoint.
         """
@@ -215,7 +232,7 @@ class PrunedHistory:
 
     def _next(
         self,
-        engines: Sequence[MatchingEngine],
+        engines: Sequence[EndedMarket],
         closed: Sequence[OrderStatus],
         markets: Sequence[Market],
     ) -> _Summary:
@@ -226,7 +243,7 @@ class PrunedHistory:
         return _Summary(totals, kept, markets)
 
     def _closed_in(
-        self, engines: Sequence[MatchingEngine], *, only_final: bool = False
+        self, engines: Sequence[EndedMarket], *, only_final: bool = False
     ) -> list[OrderStatus]:
         """Return this peer's ``MAX_CLOSED`` closed orders in these engines that were placed last,
         and then the ``MAX_CLOSED`` that closed last, in order of closing. An order may be in both.

@@ -1,0 +1,138 @@
+"""Seals the history of a replica that packs, without decoding it all at once.
+
+The seal that ends a network without witnesses changes no outcome, and a checkpoint follows it. That
+checkpoint has only the books, the heads of the logs, and a summary. So it is derived from the
+packed history, and the replica goes on from it as if it had committed the seal::
+
+    segment | segment | live engine     -->     checkpoint 1 | entries that are not due yet
+
+The result must equal that of ``Replica.seal`` and ``Checkpointer.make`` byte for byte, since it
+decides the id of the next network.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import islice
+
+from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.events import OrderStatus
+from gossipbook.book.level import Key
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import Entry
+from gossipbook.log.seal import Seal
+from gossipbook.replica.calls import SealedCalls, calls_in
+from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, root_of
+from gossipbook.replica.history.pruned import MAX_CLOSED
+from gossipbook.replica.packed.history import PackedHistory
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed import CheckpointInterval
+from gossipbook.replica.trade_sums import NOTHING, add_totals
+from gossipbook.util.progress import tracked
+
+SPARE_CALLS = 4_096
+"""The number of calls by which the index may outgrow twice what its last pruning has left."""
+
+
+def seal_packed(seal: Seal, replica: Replica) -> bool:
+    """Take a replica that packs to the checkpoint after its first ``seal``, which must be undated,
+    and cover exactly its applied entries. Return False, and change nothing, if the history is too
+    short for a checkpoint.
+    """
+    if not _is_checkpoint_due_after(seal, replica):
+        return False
+    checkpoint = _checkpoint_after(seal, replica)
+    markets = packed_markets(replica, is_sealed=True)
+    replica.pruned_history.advance(seal.number, markets, replica.genesis)
+    replica.stop_packing(checkpoint)
+    return True
+
+
+def _is_checkpoint_due_after(seal: Seal, replica: Replica) -> bool:
+    counts = map(replica.command_count, _covered(seal, replica))
+    every = replica.genesis.checkpoint_every
+    return CheckpointInterval(every).add(islice(counts, every))  # each counts at least as one
+
+
+def _checkpoint_after(seal: Seal, replica: Replica) -> Checkpoint:
+    genesis, (first,) = replica.genesis, replica.checkpoints
+    state = replace(
+        first.state(genesis),
+        seal_id=seal.id,
+        time_ms=seal.time_ms,
+        before=root_of(first, genesis.network_id),
+        logs=tuple(
+            LogSnapshot(author, replica.logs[author].begin_at(length), False)
+            for author, length, _ in seal.logs
+        ),
+        calls=tuple(_retained_calls(seal, replica)),
+    )
+    books = [replica.market(market.symbol).engine.snapshot() for market in genesis.markets]
+    return Checkpoint(seal.number, (), (state.encode(), *books), ())
+
+
+def _retained_calls(seal: Seal, replica: Replica) -> SealedCalls:
+    """Return the calls that the checkpoint retains. Pruning on the way drops none of them, since it
+    uses the final books.
+    """
+    engines = [replica.market(market.symbol).engine for market in replica.genesis.markets]
+    resting = {key for engine in engines for key in engine.resting_keys()}
+    entries = _covered(seal, replica)
+    calls, limit = SealedCalls(()), SPARE_CALLS
+    for entry in tracked(entries, "sealing the history", sum(log.length for log in seal.logs)):
+        if replica.command_count(entry) and entry.client_ids:
+            calls.add(calls_in(entry))
+        if len(calls) > limit:
+            calls.prune(resting=resting, is_closed=replica.is_closed)
+            limit = 2 * len(calls) + SPARE_CALLS
+    calls.prune(resting=resting, is_closed=replica.is_closed)
+    return calls
+
+
+def _covered(seal: Seal, replica: Replica) -> Iterator[Entry]:
+    for author, length, _ in seal.logs:
+        yield from islice(replica.logs[author].stream(), length)
+
+
+def packed_markets(replica: Replica, *, is_sealed: bool) -> list["PackedMarket"]:
+    """Return the markets of a replica that packs, for a summary of its history."""
+    markets = []
+    for market in replica.genesis.markets:
+        history = replica.history(market.symbol)
+        assert isinstance(history, PackedHistory), "the replica does not pack its history"
+        markets.append(PackedMarket(history, is_sealed=is_sealed))
+    return markets
+
+
+class PackedMarket:
+    """A packed history as the ``EndedMarket`` that one engine with all its commands would be. Its
+    orders are complete only up to ``MAX_CLOSED``.
+    """
+
+    def __init__(self, history: PackedHistory, *, is_sealed: bool) -> None:
+        self._history = history
+        self._is_sealed = is_sealed
+        self.market = history.segments.market
+        self.applied_count = history.command_count
+
+    def final_totals(self) -> dict[PeerId, AuthorTotals]:
+        if not self._is_sealed:
+            return {}
+        totals = dict(self._history.segments.traded)
+        for author, recent in self._history.live.engine.all_totals().items():
+            totals[author] = add_totals(totals.get(author, NOTHING), recent)
+        return {author: traded for author, traded in totals.items() if traded != NOTHING}
+
+    def order(self, key: Key) -> OrderStatus | None:
+        status = self._history.status_of(key)
+        return status and replace(status, final=self._is_sealed)
+
+    def closed_keys(self, author: PeerId) -> Iterator[Key]:
+        closed = self._history.closed_by(author, MAX_CLOSED)
+        keys = [(author, order.order_id.seq, order.order_id.index) for order in closed]
+        return iter(sorted(keys, reverse=True)[:MAX_CLOSED])
+
+    def closings(self, author: PeerId) -> Iterator[tuple[int, Key]]:
+        yield from self._history.live.engine.closings(author)
+        for segment, _, _ in self._history.segments.visits_of(author):
+            # A list, or a merge of many markets would hold a decoded segment of each.
+            yield from [*segment.decode(self.market).closings(author)]
