@@ -196,7 +196,7 @@ class OpenSqliteStore:
             self.genesis = held
             return []
         with closing(LogFile(self._path, held, self._peer_id)) as file:
-            stored = file.load()
+            stored = file.load(packs=True)
             for problem in stored.damage:
                 log.warning("%s: %s", self._path, problem)
             moved = follow(
