@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 from reference.authors import START_MS, TestAuthor, at
 from support.aged_stores import AgedMarket
+from support.store_files import tamper
 from support.tiny_windows import tiny_windows
 
 from gossipbook.replica.offline import replayed, stored_count, stored_entries
@@ -33,6 +34,18 @@ def test_entries_keep_their_order_if_the_first_log_has_no_pages(tmp_path):
     assert len(stored.entries) < stored_count(stored) == len(entries)
     found = stored_entries(market.genesis, stored)
     assert [entry.id for entry in found] == [entry.id for entry in entries]
+
+
+def test_corrupt_store_is_read_in_pages_but_repaired_with_all_its_entries(tmp_path):
+    market = AgedMarket(0)
+    path = market.store(tmp_path / "peer.db")
+    tamper(path, "UPDATE entries SET payload = x'00' WHERE seq = 11")
+    with tiny_windows():
+        stored = read_packed(market, path)
+        assert stored.damage and (len(stored.entries), stored_count(stored)) == (0, 33)
+        with closing(LogFile(path, market.genesis, market.authors[0].author)) as file:
+            file.load(packs=True)
+            assert len(file.read().entries) == 33
 
 
 @pytest.mark.parametrize("seed", range(4))
