@@ -140,11 +140,14 @@ class PackedPrefix:
         return True
 
     def take(self, entry: Entry, *, below_hlc: int) -> bool:
-        """Take the log's next entry if it and all earlier ones are dated below this timestamp."""
-        self._hlc = max(entry.hlc, self._hlc + 1)
-        if self._hlc >= below_hlc:
+        """Take the log's next entry if it has taken all earlier ones, and that entry is dated below
+        this timestamp.
+        """
+        hlc = max(entry.hlc, self._hlc + 1)
+        if entry.seq != len(self.bytes_until) - 1 or hlc >= below_hlc:
             return False
-        entry.merge_key = self._hlc, entry.author, entry.seq
+        self._hlc = hlc
+        entry.merge_key = hlc, entry.author, entry.seq
         self._unpacked.append(entry)
         self.bytes_until.append(self.bytes_until[-1] + entry.size_bytes)
         if len(self._unpacked) >= PAGE_ENTRIES:

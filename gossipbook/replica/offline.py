@@ -8,7 +8,6 @@ from dataclasses import fields
 
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
-from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import Entry
 from gossipbook.log.pages import PagedEntries
 from gossipbook.replica.replica import Replica
@@ -23,7 +22,7 @@ def replayed(
     ``Replica``. The content stays as it is.
     """
     with stage("replaying the orders"):
-        if isinstance(stored, PagedState) and not (packs and _has_valid_pages(genesis, stored)):
+        if isinstance(stored, PagedState) and not packs:
             stored = _unpacked(genesis, stored)
         replica = restored(genesis, stored, local_ms=local_ms, owner=owner, packs=packs)
         replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
@@ -49,22 +48,6 @@ def stored_count(stored: StoredState) -> int:
     """Return the number of ``stored_entries``."""
     prefixes = stored.prefixes.values() if isinstance(stored, PagedState) else ()
     return len(stored.entries) + sum(prefix.pages[-1].end for prefix in prefixes if prefix.pages)
-
-
-def _has_valid_pages(genesis: Genesis, stored: PagedState) -> bool:
-    """Return whether a replica would accept each packed entry. It takes pages unchecked, but a file
-    that is audited may have been written by anybody.
-    """
-    authors = {author for author, prefix in stored.prefixes.items() if prefix.pages}
-    if genesis.members is not None and not authors <= set(genesis.members):
-        return False
-    earliest_hlc = hlc_at(genesis.start_ms)
-    return all(
-        hlc >= earliest_hlc
-        for prefix in stored.prefixes.values()
-        for page in prefix.pages
-        for _, _, (hlc, *_) in page.fields()
-    )
 
 
 def _unpacked(genesis: Genesis, stored: PagedState) -> StoredState:
