@@ -7,18 +7,19 @@ Both that check and the encoding run in short steps, with pauses between them. T
 in a thread of its own, so no ``submit`` waits for it.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from math import inf
 from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
+from gossipbook.identity import PeerId
 from gossipbook.peer.driver import Driver
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.util.clocks import is_virtual_time
 
 if TYPE_CHECKING:
-    from gossipbook.storage.sqlite.cache_file import CacheFile
+    from gossipbook.storage.sqlite.store import OpenSqliteStore
 
 T = TypeVar("T")
 
@@ -30,6 +31,9 @@ WRITE_GAP_S = 60.0
 
 STALE_SHARE = 32
 """The file is written once a start would have to replay one in this many commands."""
+
+STORE_WAIT_S = 1.0
+"""The time that the store gets to write the entries of a summary, once they are due."""
 
 TURN_S = 0.002
 PAUSE_FACTOR = 4
@@ -43,13 +47,15 @@ class CacheKeeper:
     """The task that writes one peer's cache."""
 
     def __init__(
-        self, driver: Driver, packer: Packer, file: "CacheFile", nursery: trio.Nursery
+        self, driver: Driver, packer: Packer, store: "OpenSqliteStore", nursery: trio.Nursery
     ) -> None:
+        assert store._cache is not None, "the store was not opened for a peer"
+        self._store = store
         self._driver = driver
         self._protocol = driver.protocol
         self._replica = driver.protocol.replica
         self._packer = packer
-        self._file = file
+        self._file = store._cache
         self._nursery = nursery
         self._saved_count = packer.cached_count  # the replica's ``applied_count`` in the file
         self._doubt_count = self._count_doubts()
@@ -110,7 +116,7 @@ class CacheKeeper:
         return self._stale_count() >= max(1, packed_count // STALE_SHARE, live_count)
 
     async def _write(self) -> None:
-        """Write the file, unless the books lack entries or are in doubt."""
+        """Write the file, unless the books lack entries or are in doubt, or the store lags."""
         self._driver.apply_pending()
         protocol, applied_count = self._protocol, self._replica.applied_count
         if self._replica.has_pending_work or self._packer.unverified_count:
@@ -118,9 +124,20 @@ class CacheKeeper:
         if self._has_doubt() or protocol.divergences.doubts_books(protocol.links):
             return
         self._write_s = trio.current_time() + WRITE_GAP_S
+        replica = self._replica
+        lengths = {author: replica.delivery.applied_length(author) for author in replica.logs}
         records = await self._pace(self._packer.summarize())
-        if await _blocking(lambda: self._file.write(records)):
-            self._saved_count = applied_count
+        if not (self._driver.closed or self._is_stored(lengths)):
+            await trio.sleep(STORE_WAIT_S + protocol.config.persist_us / 1e6)
+        if self._is_stored(lengths):
+            logs = self._store._logs()
+            if await _blocking(lambda: self._file.write(logs, records)):
+                self._saved_count = applied_count
+
+    def _is_stored(self, lengths: Mapping[PeerId, int]) -> bool:
+        """Return whether the store has each log up to its length, as the next start needs."""
+        stored = {log.author: log.length for log in self._store._logs()}
+        return all(stored.get(author, 0) >= length for author, length in lengths.items())
 
     async def _pace(self, steps: Iterator[T]) -> list[T]:
         """Return the results of all steps. While the peer runs, they leave it most of the time."""

@@ -96,6 +96,33 @@ async def test_running_peer_writes_the_cache_that_a_kill_would_leave():
 
 
 @virtual_time
+async def test_row_that_is_damaged_while_the_peer_runs_is_found_at_the_next_start():
+    await grow_old()
+    async with ann() as peer:
+        connection = peer._driver.writer._store._file._connection
+        connection.execute("UPDATE entries SET checksum = zeroblob(16) WHERE seq = 4")
+        await trade(peer, 10)
+    async with ann() as peer:
+        assert peer.entry_count == 4
+
+
+@virtual_time
+async def test_cancelled_peer_keeps_a_cache_that_is_not_ahead_of_its_store():
+    await grow_old()
+    network = gb.MemoryNetwork()
+    async with open_named("bob", network) as bob:
+        with trio.CancelScope() as scope:
+            async with ann(network, bootstrap=["bob"]) as peer:
+                await gb.wait_until_equal([peer, bob])
+                await bob.submit([limit("buy", 2)] * 5)
+                await gb.wait_until_equal([peer, bob])
+                scope.cancel()
+                await trio.sleep_forever()
+    async with ann() as again:
+        assert (again.entry_count, cached_count(again)) == (peer.entry_count - 1, 51)
+
+
+@virtual_time
 async def test_cached_client_id_places_nothing_again():
     before = await grow_old()
     async with ann() as peer:
@@ -210,6 +237,10 @@ async def test_summary_that_cannot_be_restored_costs_a_full_start():
         "UPDATE entries SET payload = x'00' WHERE seq = 4",
         "UPDATE entries SET signature = zeroblob(64) WHERE seq = 4",
         "UPDATE entries SET hlc = hlc + 1 WHERE seq = 4",
+        "UPDATE entries SET kind = 1 WHERE seq = 4",
+        "UPDATE entries SET names = x'00' WHERE seq = 4",
+        "UPDATE entries SET checksum = zeroblob(16) WHERE seq = 4",
+        "UPDATE entries SET checksum = 7 WHERE seq = 4",
         "DELETE FROM entries WHERE seq = 4",
     ],
 )

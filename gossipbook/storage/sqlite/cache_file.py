@@ -5,6 +5,8 @@ Whatever is wrong with it costs a full start, so it is neither synced nor rename
 
     mark, hash of the stamp and the records, then each record after its size
 
+The first record has the store's logs, for ``cached_rows.py``. The others are those of the summary.
+
 The stamp names the release, the network and the peer. A file without the mark is somebody else's,
 and is never changed.
 """
@@ -13,17 +15,20 @@ import os
 import shutil
 import stat
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
+from struct import Struct
 from typing import BinaryIO
 
 from blake3 import blake3
 
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
-from gossipbook.replica.packed.summary import Summary, read_summary
+from gossipbook.replica.packed.summary import read_summary
+from gossipbook.storage.sqlite.cached_rows import Cached
+from gossipbook.storage.sqlite.schema import AuthorRow
 
 MARK = b"gossipbook cache\0"
 
@@ -32,6 +37,7 @@ SPARE_BYTES = 64 * 1_048_576
 
 _HASH_BYTES = 32
 _SIZE_BYTES = 8
+_LOG = Struct(">32sII")  # author, length, CRC
 
 
 class CacheFile:
@@ -42,16 +48,17 @@ class CacheFile:
         release = import_module("gossipbook").__version__  # a plain import would point upward
         self._stamp = f"{release} {sys.byteorder} ".encode() + network_id + peer_id
 
-    def read(self) -> Summary | None:
-        """Return the summary; None unless the file is intact, and has our stamp."""
+    def read(self) -> Cached | None:
+        """Return the content; None unless the file is intact, and has our stamp."""
         with suppress(OSError, EncodingError):
             if self._is_ours():
                 with open(self.path, "rb") as file:
                     return read_cache(file, self._stamp)
         return None
 
-    def write(self, records: Sequence[bytes]) -> bool:
-        """Replace the file with a summary's records, and return whether that has succeeded."""
+    def write(self, logs: Iterable[AuthorRow], summary: Sequence[bytes]) -> bool:
+        """Replace the file with the store's logs and a summary, and return whether that worked."""
+        records = [encode_logs(logs), *summary]
         try:
             if os.path.lexists(self.path) and not self._is_ours():
                 return False
@@ -81,6 +88,10 @@ class CacheFile:
 _WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | getattr(os, "O_BINARY", 0)
 
 
+def encode_logs(logs: Iterable[AuthorRow]) -> bytes:
+    return b"".join([_LOG.pack(log.author, log.length, log.rows_crc) for log in logs])
+
+
 def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
     """Overwrite a file from its start, so that it never lacks the mark once it has had it."""
     hasher = blake3(stamp)
@@ -92,7 +103,7 @@ def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
     file.truncate()
 
 
-def read_cache(file: BinaryIO, stamp: bytes) -> Summary:
+def read_cache(file: BinaryIO, stamp: bytes) -> Cached:
     """Decode a file of ``write_cache``. Raises EncodingError."""
     end = file.seek(0, os.SEEK_END)
     file.seek(0)
@@ -106,7 +117,12 @@ def read_cache(file: BinaryIO, stamp: bytes) -> Summary:
             hasher.update(size).update(record)
             yield record
 
-    summary = read_summary(records())
+    each = records()
+    logs = next(each, b"")
+    if len(logs) % _LOG.size:
+        raise EncodingError("the logs of the cache are malformed")
+    stored = {author: (length, crc) for author, length, crc in _LOG.iter_unpack(logs)}
+    summary = read_summary(each)
     if head != MARK + hasher.digest():
         raise EncodingError("the cache is damaged, or of another release, network or peer")
-    return summary
+    return Cached(summary, stored)

@@ -45,6 +45,7 @@ from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.sqlite.reader import OtherNetwork
+from gossipbook.storage.sqlite.schema import AuthorRow
 from gossipbook.storage.sqlite.worker import Worker
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
@@ -180,10 +181,15 @@ class OpenSqliteStore:
         """Load the file, with the help of its cache if that fits. A useless cache is deleted."""
         if self._cache is None:
             return file.load()
-        stored = file.load(packs=True, summary=self._cache.read())
+        stored = file.load(packs=True, cached=self._cache.read())
         if not isinstance(stored, PagedState) or stored.summary is None:
             self._cache.discard()
         return stored
+
+    def _logs(self) -> list[AuthorRow]:
+        """Return the logs that the file is known to have, without blocking."""
+        file = self._file
+        return [] if file is None else file.logs()
 
     def _reconcile_network(self, held: Genesis) -> list[str]:
         """Resolve a mismatch between the file's network, ``held``, and the requested network.

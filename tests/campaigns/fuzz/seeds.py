@@ -319,7 +319,7 @@ def _caches() -> Iterator[bytes]:
         records = [*old.packer.summarize()]
     yield from records
     file = io.BytesIO()
-    write_cache(file, CACHE_STAMP, records)
+    write_cache(file, CACHE_STAMP, [b"", *records])
     yield file.getvalue()
 
 

@@ -504,7 +504,7 @@ def protocol(data: bytes) -> None:
 def cache(data: bytes) -> None:
     """Check that reading a cache raises only EncodingError, whether or not its hash is right."""
     hashed = io.BytesIO()
-    write_cache(hashed, CACHE_STAMP, [data])
+    write_cache(hashed, CACHE_STAMP, [b"", data])
     with suppress(EncodingError):
         read_cache(hashed, CACHE_STAMP)
     with suppress(EncodingError):

@@ -130,7 +130,7 @@ class PackingPlayer(Player):
         if not self.replica.has_pending_work:
             deque(packer.verify(), maxlen=0)
             assert not packer.unverified_count and not self.replica.guard.take_faults()
-            assert self._cache.write([*packer.summarize()])
+            assert self._cache.write(self._file.logs(), [*packer.summarize()])
 
     def restart(self) -> None:
         """Restart as after a kill, which leaves the cache of an earlier step."""
@@ -158,9 +158,9 @@ class PackingPlayer(Player):
 
     def _load(self) -> Any:
         self._start_count += 1
-        summary = self._cache.read() if self._start_count % 3 else None
-        stored = self._file.load(packs=True, summary=summary)
-        assert stored.summary is summary, "the cache does not fit its store"
+        cached = self._cache.read() if self._start_count % 3 else None
+        stored = self._file.load(packs=True, cached=cached)
+        assert stored.summary is (cached and cached.summary), "the cache does not fit its store"
         return restored(self.genesis, stored, local_ms=self.now_ms, owner=OWNER, packs=True)
 
     def _recheck(self, market: Any, seed: int) -> Any:

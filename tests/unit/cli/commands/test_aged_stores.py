@@ -67,8 +67,8 @@ def test_command_holds_only_recent_entries_and_shows_its_stages(tmp_path, monkey
         stages.append(name)
         return nullcontext(lambda _: None)
 
-    def counting(reader, versions):
-        loaded = read_all(reader, versions)
+    def counting(reader, *arguments):
+        loaded = read_all(reader, *arguments)
         held_counts.append(len(loaded.entries))
         return loaded
 
