@@ -3,7 +3,8 @@
 Ann's store is seeded with signed entries of one command each, dated ten to a second. Then:
 
     join       Bob fetches them all, while Ann trades
-    restart    Bob is killed, and starts from his store
+    first      Bob is killed, and starts from his store without its cache, as after an upgrade
+    restart    Bob stops, and starts again
     return     Cat, away since the first second, brings one order of that time, and fetches the rest
     continue   Ann becomes the sole witness of a continuation, and the others follow
 
@@ -73,6 +74,7 @@ async def _play(folder: Path, order_count: int) -> Measures:
         await story.open("ann", alone=True)
         stages = {
             "join": story.join,
+            "first": story.start_without_cache,
             "restart": story.restart,
             "return": story.bring_old_order,
             "continue": story.continue_network,
@@ -130,18 +132,30 @@ class _Story:
             "stored_mb": (self._processes.folder / "bob.db").stat().st_size / 1e6,
         }
 
-    async def restart(self) -> Answer:
+    async def start_without_cache(self) -> Answer:
         self._peers["bob"].kill()
         await self._peers["bob"].wait()
+        (self._processes.folder / "bob.db.cache").unlink(missing_ok=True)
+        return await self._start_again("first")
+
+    async def restart(self) -> Answer:
+        await self._peers["bob"].end()
+        measures = await self._start_again("restart")
+        cache = self._processes.folder / "bob.db.cache"
+        return measures | {
+            "restarted_mb": await _call(self._peers["bob"], "resident_mb"),
+            "cache_mb": cache.stat().st_size / 1e6 if cache.exists() else 0.0,
+        }
+
+    async def _start_again(self, stage: str) -> Answer:
         await self.open("bob")
         await self._peers["bob"].ask("submit", count=1, limit_s=LIMIT_S)
         self._order_count += 1
         _, bob = await self._equal_books()
         return {
-            "restart_cpu_s": bob["cpu_s"],
-            "restart_step_s": await _call(self._peers["bob"], "take_longest_step_s"),
-            "restart_peak_mb": bob["peak_mb"],
-            "restarted_mb": await _call(self._peers["bob"], "resident_mb"),
+            f"{stage}_cpu_s": bob["cpu_s"],
+            f"{stage}_step_s": await _call(self._peers["bob"], "take_longest_step_s"),
+            f"{stage}_peak_mb": bob["peak_mb"],
         }
 
     async def bring_old_order(self) -> Answer:
