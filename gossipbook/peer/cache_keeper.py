@@ -4,7 +4,8 @@ Corrupt memory must not outlive a restart. So a segment that was cut from the li
 once more before it is cached, and any doubt about the books discards the cache.
 
 Both that check and the encoding run in short steps, with pauses between them. The file is written
-in a thread of its own, so no ``submit`` waits for it.
+in a thread of its own, so no ``submit`` waits for it. After a start from the cache, the same task
+restores the segments' excerpts, so that reads of a few old fills stay cheap.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -58,6 +59,7 @@ class CacheKeeper:
         self._file = store._cache
         self._nursery = nursery
         self._saved_count = packer.cached_count  # the replica's ``applied_count`` in the file
+        self._lacks_excerpts = packer.cached_count > 0
         self._doubt_count = self._count_doubts()
         self._review_s = self._write_s = -inf  # the earliest times for the next ones
         self._lock = trio.Lock()
@@ -69,7 +71,8 @@ class CacheKeeper:
             now_s = trio.current_time()
             if now_s >= self._review_s and not (self._lock.locked() or self._driver.closing):
                 self._review_s = now_s + REVIEW_S
-                if self._has_doubt() or self._packer.unverified_count or self._is_due():
+                has_work = self._lacks_excerpts or self._packer.unverified_count > 0
+                if has_work or self._has_doubt() or self._is_due():
                     self._nursery.start_soon(self._run)
 
     async def close(self) -> None:
@@ -89,6 +92,9 @@ class CacheKeeper:
                 return
             with trio.CancelScope() as self._scope:
                 await self._discard_if_in_doubt()
+                if self._lacks_excerpts:
+                    await self._pace(self._packer.add_excerpts())
+                    self._lacks_excerpts = False
                 await self._pace(self._packer.verify())
                 if self._is_due():
                     await self._write()

@@ -2,6 +2,7 @@
 
 import shutil
 import sqlite3
+import threading
 from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest.mock import Mock, patch
@@ -9,16 +10,20 @@ from unittest.mock import Mock, patch
 import pytest
 import trio
 from support.old_peers import GENESIS, key_of, limit, open_named, trade
+from support.old_replicas import counting_segment_decodes
 from support.tiny_windows import tiny_windows
 from support.trio_peers import until
-from support.virtual_time import virtual_time
+from support.virtual_time import run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.peer.cache_keeper import WRITE_GAP_S
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.packed.packer import Packer
+from gossipbook.replica.stored import restored_for_peer
 from gossipbook.sim.corruption import _corrupt_book
 from gossipbook.storage.backup import back_up
 from gossipbook.storage.sqlite import cache_file
+from gossipbook.storage.sqlite.reader import Reader
 
 pytestmark = pytest.mark.long
 
@@ -123,6 +128,16 @@ async def test_cancelled_peer_keeps_a_cache_that_is_not_ahead_of_its_store():
 
 
 @virtual_time
+async def test_salvage_after_the_cache_was_read_keeps_the_cached_entries():
+    before = await grow_old()
+    malformed = sqlite3.DatabaseError("database disk image is malformed")
+    malformed.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+    with patch.object(Reader, "_read_peers", side_effect=[malformed, None]):
+        assert await restart() == (before, 0)
+    assert Path("ann.db.damaged-1").exists()
+
+
+@virtual_time
 async def test_cached_client_id_places_nothing_again():
     before = await grow_old()
     async with ann() as peer:
@@ -219,7 +234,7 @@ async def test_damaged_or_unfinished_cache_costs_a_full_start():
     for trial in range(12):
         at = random.between(len(cache_file.MARK), len(intact) - 1)
         flipped = intact[:at] + bytes([intact[at] ^ 1 << trial % 8]) + intact[at + 1 :]
-        CACHE.write_bytes([flipped, intact[:at], b""][trial % 3])
+        CACHE.write_bytes([flipped, intact[:at], cache_file.MARK][trial % 3])
         assert await restart() == (before, 0)
     assert await restart() == (before, 51)
 
@@ -254,17 +269,64 @@ async def test_damaged_old_row_is_found_despite_the_cache(damage, caplog):
     assert "entry 4" in caplog.text
 
 
-@pytest.mark.parametrize("kind", ["file", "folder", "link"])
+@pytest.mark.parametrize("kind", ["file", "empty", "folder", "link"])
 @virtual_time
-async def test_users_own_file_of_that_name_is_left_alone(kind):
-    mine = {"file": CACHE, "folder": CACHE / "notes", "link": Path("notes")}[kind]
+async def test_users_own_file_of_that_name_is_left_alone(kind, caplog):
+    mine = {"folder": CACHE / "notes", "link": Path("notes")}.get(kind, CACHE)
+    text = "" if kind == "empty" else "gossip"
     mine.parent.mkdir(exist_ok=True)
-    mine.write_text("gossip")
+    mine.write_text(text)
     if kind == "link":
         CACHE.symlink_to(mine)
     before = await grow_old()
+    assert caplog.text.count("is not a cache of this store") == 1
     assert await restart() == (before, 0)
-    assert (mine.read_text(), CACHE.is_symlink()) == ("gossip", kind == "link")
+    assert (mine.read_text(), CACHE.is_symlink()) == (text, kind == "link")
+
+
+@virtual_time
+async def test_few_old_fills_are_cheap_again_soon_after_a_start_from_the_cache():
+    network = gb.MemoryNetwork()
+    with tiny_windows(per_kept=8):
+        async with ann(network) as peer, open_named("bob", network, bootstrap=["ann"]) as bob:
+            await trade(peer, 1)
+            await trade(bob, 30)
+        async with ann() as peer:
+            await trio.sleep(5)
+            with counting_segment_decodes() as decode:
+                assert cached_count(peer) and len(peer.fills("TEA")) == 2
+    assert not decode.called
+
+
+@pytest.mark.trio
+async def test_large_store_is_replayed_before_the_transport_opens_and_can_be_cancelled():
+    await trio.to_thread.run_sync(run_in_virtual_time, grow_old)
+    CACHE.unlink()
+    transport, steps = Mock(wraps=gb.MemoryNetwork().transport("ann")), []
+    step, has_ended = Packer._step, threading.Event()
+    token = trio.lowlevel.current_trio_token()
+
+    def cancelling(*arguments):
+        steps.append(step(*arguments))
+        if len(steps) == 1:
+            trio.from_thread.run_sync(scope.cancel, trio_token=token)
+        return steps[-1]
+
+    def restoring(*arguments):
+        try:
+            return restored_for_peer(*arguments)
+        finally:
+            has_ended.set()
+
+    with (
+        patch.object(Packer, "_step", cancelling),
+        patch("gossipbook.peer.opening.restored_for_peer", restoring),
+        trio.CancelScope() as scope,
+    ):
+        async with ann(transport=transport):
+            pytest.fail("the start was not cancelled")
+    await trio.to_thread.run_sync(has_ended.wait)
+    assert len(steps) == 1 and not transport.open.called
 
 
 @virtual_time

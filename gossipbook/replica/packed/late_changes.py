@@ -32,7 +32,6 @@ class LateChanges:
         self.backlog = Backlog(self._windows.chunk)
         self._replay: Replay | None = None
         self._live_position = 0  # at the replay's previous step
-        self._stepped_us = 0
         self.began_us = 0
         """When the latest replay began."""
         self.has_failed = False
@@ -148,7 +147,7 @@ class LateChanges:
 
     def begin(self, now_us: int, *, watched: bool) -> bool:
         """Begin the replay of the backlog, and return whether it is short enough for one step."""
-        self.began_us = self._stepped_us = now_us
+        self.began_us = now_us
         return self._start(watched).size + self.waiting_count <= self._windows.in_place
 
     def _start(self, watched: bool) -> Replay:
@@ -156,17 +155,18 @@ class LateChanges:
         self._live_position = self.live.engine.position
         return self._replay
 
-    def advance(self, now_us: int, *, watched: bool) -> bool:
-        """Do one step of the replay, and return whether it is ready for ``swap``."""
+    def advance(self, waited_us: int, *, watched: bool) -> bool:
+        """Do one step of the replay, and return whether it is ready for ``swap``. ``waited_us`` is
+        the time since the latest step of any replay began.
+        """
         replay, position = self._replay, self.live.engine.position
         assert replay is not None, "no replay is running"
         is_repaired = replay.generation != self.live.generation
         if is_repaired or (watched and replay.changes is None):  # or a subscriber has come
             replay = self._start(watched)
         new_count, self._live_position = max(0, position - self._live_position), position
-        waited_us, self._stepped_us = max(0, now_us - self._stepped_us), now_us
         step = self._windows.step
-        extra = min(waited_us // US_PER_WORK, MAX_EXTRA_STEPS * step)
+        extra = min(max(0, waited_us) // US_PER_WORK, MAX_EXTRA_STEPS * step)
         return replay.advance(step + extra + WORK_PER_NEW_COMMAND * new_count)
 
     def swap(self, *, watched: bool, record_from: int) -> Update | None:

@@ -11,6 +11,7 @@ its swap.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -23,7 +24,7 @@ from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
 from gossipbook.replica.engine_guard import EngineGuard
-from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.market import CorruptHistory, MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.packed import windows
 from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.from_logs import fill_backlogs
@@ -76,6 +77,9 @@ class Packer:
         """The number of commands that the start has taken from a summary."""
         self.on_repair: Callable[[], None] = lambda: None
         """Called when a read has repaired a market, which leaves work for ``follow``."""
+        self.between_steps: Callable[[], None] | None = None
+        """Called within the long calls of a start."""
+        self._stepped_us = 0  # the latest step of any replay
         self._markets: list[LateChanges] = []
         self._decoded = DecodedSegments(self.windows.decoded)
         self._waiting: dict[LateChanges, None] = {}  # those with a backlog, in the order of turns
@@ -113,6 +117,8 @@ class Packer:
         for entries in fill_backlogs(backlogs, log, seqs, self._table):
             if log.author == self._owner:
                 self.own_calls.add(entries)
+            if self.between_steps is not None:
+                self.between_steps()
         for late in self._markets:
             late.use(late.backlog)
             self._note(late)
@@ -235,6 +241,8 @@ class Packer:
                 break
             while late.is_replaying:
                 updates += self._step(late, moment)
+                if self.between_steps is not None:
+                    self.between_steps()
         return updates
 
     def _step(self, late: LateChanges, moment: Moment) -> list[Update | None]:
@@ -242,8 +250,10 @@ class Packer:
         is_deep = late.needs_deep_replay
         if is_deep:
             self._deferrals.on_step(late.live, is_last=False)
+        waited_us = moment.now_us - max(self._stepped_us, late.began_us)
+        self._stepped_us = moment.now_us
         try:
-            if not late.advance(moment.now_us, watched=moment.watched):
+            if not late.advance(waited_us, watched=moment.watched):
                 return []
             self._set_aside(late, moment.local_ms)
             update = late.swap(watched=moment.watched, record_from=moment.record_from)
@@ -302,6 +312,16 @@ class Packer:
                     if segments is history.segments:
                         self._repair_for_read(history.live, error)
                     break
+
+    def add_excerpts(self) -> Iterator[None]:
+        """Give the segments from a summary their excerpts, newest first. Yields after each."""
+        for history in [late.history for late in self._markets]:
+            for segment in reversed(history.segments.all[:]):
+                if segment.excerpt is None:
+                    with suppress(CorruptHistory):  # the first read of it repairs the market
+                        segments = history.segments
+                        segments.add_excerpt(segment, segment.decode(segments.market))
+                    yield
 
     def summarize(self) -> Iterator[bytes]:
         """Return the records of the replica's summary. No change may be pending."""

@@ -68,6 +68,9 @@ class Excerpt(NamedTuple):
     own: OwnExcerpt | None
 
 
+_NO_EXCERPT = Excerpt(None, None)
+
+
 @dataclass(slots=True, eq=False, repr=False)
 class Segment:
     """The commands of a market in ``range(start, end)``. Only what it keeps for reads ever
@@ -93,7 +96,7 @@ class Segment:
     checksum: int = field(init=False)
     """Of all the fields above, from the moment at which they were made."""
     excerpt: Excerpt | None = None
-    """None in a segment from a cache, until it is first decoded for a read."""
+    """None in a segment from a summary, until it is first decoded."""
     read_statuses: dict[Key, OrderStatus | None] = field(default_factory=dict)
     read_outcomes: dict[Key, Event | None] = field(default_factory=dict)
     """These two have the answers to the latest reads of single items."""
@@ -111,7 +114,8 @@ class Segment:
 
     def fields(self) -> list[Encodable]:
         """Return the fields for a summary."""
-        numbers = self.start, self.end, self.trade_count, int(self.is_timed), self.checksum
+        flags = int(self.is_timed), int(self.excerpt != _NO_EXCERPT)
+        numbers = self.start, self.end, self.trade_count, *flags, self.checksum
         orders = zlib.compress(array("Q", map(sub, self.orders, (0, *self.orders))), 1)
         return [*numbers, *self.last_key, self.authors, orders, *self._parts]
 
@@ -120,9 +124,10 @@ class Segment:
         fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[PeerId]]
     ) -> "Segment":
         """Return the segment with these ``fields``. Raises EncodingError."""
-        if [*map(type, fields)] != [*[int] * 6, bytes, int, list, *[bytes] * 8]:
+        if [*map(type, fields)] != [*[int] * 7, bytes, int, list, *[bytes] * 8]:
             raise EncodingError("a segment of a summary is malformed")
-        start, end, trade_count, is_timed, checksum, hlc, author, seq, authors, *packed = fields
+        start, end, trade_count, is_timed, has_excerpt, checksum, *rest = fields
+        hlc, author, seq, authors, *packed = rest
         gaps, snapshot, commands, outcomes, results, totals, fates, closed_states = packed
         try:
             orders = array("Q", accumulate(array("Q", zlib.decompress(gaps))))
@@ -143,6 +148,7 @@ class Segment:
             orders=orders,
             fates=fates,
             closed_states=closed_states,
+            excerpt=None if has_excerpt else _NO_EXCERPT,
         )
         if segment.checksum != checksum:
             raise EncodingError("a segment was corrupt before it was summarized")

@@ -1,7 +1,7 @@
 """``STORE.cache``: a summary of an old market without witnesses, which shortens the next start.
 
 The store stays the only truth. The file may be deleted at any time, and is read only at a start.
-Whatever is wrong with it costs a full start, so it is neither synced nor renamed into place::
+Whatever is wrong with it costs a full start, so only its mark is ever synced::
 
     mark, hash of the stamp and the records, then each record after its size
 
@@ -11,12 +11,14 @@ The stamp names the release, the network and the peer. A file without the mark i
 and is never changed.
 """
 
+import logging
 import os
 import shutil
 import stat
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from struct import Struct
@@ -29,6 +31,9 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.storage.sqlite.cached_rows import Cached
 from gossipbook.storage.sqlite.schema import AuthorRow
+from gossipbook.util.disk import sync_descriptor
+
+log = logging.getLogger("gossipbook.storage")
 
 MARK = b"gossipbook cache\0"
 
@@ -47,6 +52,7 @@ class CacheFile:
         self.path = Path(f"{store}.cache")
         release = import_module("gossipbook").__version__  # a plain import would point upward
         self._stamp = f"{release} {sys.byteorder} ".encode() + network_id + peer_id
+        self._has_warned = False
 
     def read(self) -> Cached | None:
         """Return the content; None unless the file is intact, and has our stamp."""
@@ -60,16 +66,38 @@ class CacheFile:
         """Replace the file with the store's logs and a summary, and return whether that worked."""
         records = [encode_logs(logs), *summary]
         try:
-            if os.path.lexists(self.path) and not self._is_ours():
-                return False
             if shutil.disk_usage(self.path.parent).free < sum(map(len, records)) + SPARE_BYTES:
                 return False
-            with open(os.open(self.path, _WRITE_FLAGS, 0o600), "wb") as file:
+            if not os.path.lexists(self.path):
+                self._create()
+            if not self._is_ours():
+                self._warn_of_foreign_file()
+                return False
+            with open(self.path, "rb+") as file:
                 write_cache(file, self._stamp, records)
         except OSError:
             self.discard()
             return False
         return True
+
+    def _create(self) -> None:
+        """Create the file with a durable mark, or nothing. Raises OSError."""
+        with open(self.path, "xb", buffering=0, opener=partial(os.open, mode=0o600)) as file:
+            try:
+                file.write(MARK)
+                sync_descriptor(file.fileno())
+            except BaseException:
+                self.path.unlink()
+                raise
+
+    def _warn_of_foreign_file(self) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "%s is not a cache of this store, and is left alone. Until you move it away, each "
+                "start replays the whole history",
+                self.path,
+            )
 
     def discard(self) -> None:
         """Delete the file if it is ours."""
@@ -78,18 +106,15 @@ class CacheFile:
                 self.path.unlink()
 
     def _is_ours(self) -> bool:
-        """Return whether the file has our mark. A kill may have left it empty. Raises OSError."""
+        """Return whether the file has our mark. Raises OSError."""
         if not stat.S_ISREG(self.path.lstat().st_mode):
             return False
         with open(self.path, "rb") as file:
-            return file.read(len(MARK)) in (MARK, b"")
-
-
-_WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | getattr(os, "O_BINARY", 0)
+            return file.read(len(MARK)) == MARK
 
 
 def encode_logs(logs: Iterable[AuthorRow]) -> bytes:
-    return b"".join([_LOG.pack(log.author, log.length, log.rows_crc) for log in logs])
+    return b"".join([_LOG.pack(row.author, row.length, row.rows_crc) for row in logs])
 
 
 def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
