@@ -12,7 +12,6 @@ its swap.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossipbook.identity import PeerId
@@ -50,22 +49,33 @@ class Moment(NamedTuple):
     watched: bool
 
 
-@dataclass(eq=False, kw_only=True)
 class Packer:
     """The packed history of a replica without witnesses. The collections are the replica's own."""
 
-    _logs: Mapping[PeerId, AuthorLog]
-    _frontier: Frontier
-    _table: MarketTable
-    _delivery: DeliveryQueue
-    _deferrals: Deferrals
-    _guard: EngineGuard
-    _settings: ReplicaSettings
-    _owner: PeerId | None
-    _is_watched: Callable[[], bool]
-    _on_replayed: Callable[[MarketReplica], None]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        logs: Mapping[PeerId, AuthorLog],
+        frontier: Frontier,
+        table: MarketTable,
+        delivery: DeliveryQueue,
+        deferrals: Deferrals,
+        guard: EngineGuard,
+        settings: ReplicaSettings,
+        owner: PeerId | None,
+        is_watched: Callable[[], bool],
+        on_replayed: Callable[[MarketReplica], None],
+    ) -> None:
+        self._logs = logs
+        self._frontier = frontier
+        self._table = table
+        self._delivery = delivery
+        self._deferrals = deferrals
+        self._guard = guard
+        self._settings = settings
+        self._owner = owner
+        self._is_watched = is_watched
+        self._on_replayed = on_replayed
         self.windows = windows.CURRENT
         self.is_old = False
         self.tidy_at = self.windows.young
