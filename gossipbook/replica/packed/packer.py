@@ -180,6 +180,7 @@ class Packer:
     def _note(self, late: LateChanges) -> None:
         if late.is_waiting:
             self._waiting[late] = None
+            self._deferrals.continue_wait(late.live, late)
         elif late in self._waiting:
             del self._waiting[late]
             self._deferrals.on_applied(late)
