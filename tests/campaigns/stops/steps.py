@@ -125,11 +125,12 @@ class Run:
             yield
 
     def _around_open(self, function):
-        def call(file, mode="r", *arguments, **options):
+        def call(file, *arguments, **options):
+            mode = arguments[0] if arguments else options.get("mode", "r")  # or os.open's flags
             if not (self._is_watched(file) and _is_for_writing(mode)):
-                return function(file, mode, *arguments, **options)
+                return function(file, *arguments, **options)
             self.step(f"before open {stable_name(file)}")
-            opened = function(file, mode, *arguments, **options)
+            opened = function(file, *arguments, **options)
             self.step(f"after open {stable_name(file)}")
             return opened
 
