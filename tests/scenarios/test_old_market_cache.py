@@ -299,9 +299,32 @@ async def test_few_old_fills_are_cheap_again_soon_after_a_start_from_the_cache()
 
 
 @pytest.mark.trio
-async def test_large_store_is_replayed_before_the_transport_opens_and_can_be_cancelled():
+async def test_full_replay_runs_behind_an_open_transport():
     await trio.to_thread.run_sync(run_in_virtual_time, grow_old)
     CACHE.unlink()
+    transport = Mock(wraps=gb.MemoryNetwork().transport("ann"))
+    step, was_open = Packer._step, set()
+
+    def watching(*arguments):
+        was_open.add(transport.open.called)
+        return step(*arguments)
+
+    with patch.object(Packer, "_step", watching):
+        async with ann(transport=transport):
+            assert was_open == {True}
+
+
+async def outgrow_the_cache():
+    await grow_old()
+    stale = CACHE.read_bytes()
+    async with ann() as peer:
+        await trade(peer, 20)
+    CACHE.write_bytes(stale)
+
+
+@pytest.mark.trio
+async def test_cached_start_precedes_the_transport_and_can_be_cancelled():
+    await trio.to_thread.run_sync(run_in_virtual_time, outgrow_the_cache)
     transport, steps = Mock(wraps=gb.MemoryNetwork().transport("ann")), []
     step, has_ended = Packer._step, threading.Event()
     token = trio.lowlevel.current_trio_token()
