@@ -41,6 +41,8 @@ REGRESSIONS = {
     "few entries hold many commands": ("fuzz-tiny", 1040651764174, {"size": 13}),
     "a replay delays settled_s of programs": ("measures-tiny", 412181809, {}),
     "a reader begins a replay earlier": ("measures-tiny", 412181818, {}),
+    "catching up ends late after a replay": ("measures-tiny", 242853496705, {}),
+    "excess links count against the link limit": ("fuzz-tiny", 941732559208, {}),
 }
 
 
@@ -49,3 +51,10 @@ REGRESSIONS = {
 def test_seed_that_once_failed_passes(story):
     name, seed, options = REGRESSIONS[story]
     CAMPAIGNS[name].play(seed, **options)
+
+
+@pytest.mark.long
+def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
+    monkeypatch.setattr("gossipbook.overlay.peering.Peering._mark_excess_links", lambda _: None)
+    with pytest.raises(AssertionError, match="links that are not excess"):
+        CAMPAIGNS["fuzz-tiny"].play(941732559208)
