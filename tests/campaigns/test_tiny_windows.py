@@ -43,6 +43,7 @@ REGRESSIONS = {
     "a reader begins a replay earlier": ("measures-tiny", 412181818, {}),
     "catching up ends late after a replay": ("measures-tiny", 242853496705, {}),
     "excess links count against the link limit": ("fuzz-tiny", 941732559208, {}),
+    "a fork's branches are equally long": ("measures-tiny", 441775476495, {}),
 }
 
 

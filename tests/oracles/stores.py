@@ -17,19 +17,20 @@ class StoresWithoutGaps:
     """
 
     def __init__(self) -> None:
-        self._read: dict[int, tuple[int, Entry]] = {}  # by peer: entry count, last entry
+        self._read: dict[int, list[Entry]] = {}  # by peer
         self._ends: dict[int, dict[PeerId, tuple[int, EntryId]]] = {}
 
     def __call__(self, cluster: Cluster) -> None:
         for peer in cluster.peers:
-            entries = peer.store.entries
-            if entries and self._read.get(peer.index) != (len(entries), entries[-1]):
+            entries, read = peer.store.entries, self._read.get(peer.index, [])
+            if entries and (len(entries) != len(read) or entries[-1] is not read[-1]):
                 self._check_store(peer)
 
     def _check_store(self, peer: SimulatedPeer) -> None:
         entries = peer.store.entries
-        read, latest = self._read.get(peer.index, (0, None))
-        if len(entries) < read or (read and entries[read - 1] is not latest):
+        checked = self._read.get(peer.index, [])
+        read = len(checked)
+        if entries[:read] != checked:
             read = 0  # the store was lost or rolled back, and may have regrown to the same length
         ends = self._ends.setdefault(peer.index, {}) if read else {}
         self._ends[peer.index] = ends
@@ -40,7 +41,7 @@ class StoresWithoutGaps:
                 f"{entry!r}"
             )
             ends[entry.author] = (entry.seq + 1, entry.id)
-        self._read[peer.index] = len(entries), entries[-1]
+        self._read[peer.index] = list(entries)
 
 
 class VotesAgree:

@@ -189,6 +189,7 @@ class Record:
         life.note(
             now_us,
             lengths=lengths,
+            frontier=replica.frontier.root(),
             seal=replica.sealed.number,
             sealed_length=own.sealed_length if own else 0,
             links=set(peer.connections),

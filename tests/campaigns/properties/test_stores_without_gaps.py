@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from oracles.judge import judge
 from oracles.stores import StoresWithoutGaps
+from reference.authors import TestAuthor
 from support.repetition import repeated
 from support.scenario import cluster_of, limit
 
@@ -44,3 +47,17 @@ def test_no_store_has_a_gap_under_frequent_disk_failures(number: int) -> None:
         cluster.restart(peer.index)
     cluster.run_until_converged(30)
     judge(cluster)
+
+
+def test_oracle_accepts_a_store_that_regrew_in_another_order_and_finds_a_gap() -> None:
+    ann, bob, cat = (
+        [author.write(hlc=number + 1) for number in range(4)]
+        for author in map(TestAuthor, (1, 2, 3))
+    )
+    store, check = SimpleNamespace(), StoresWithoutGaps()
+    cluster = SimpleNamespace(peers=[SimpleNamespace(index=0, store=store)])
+    for store.entries in [cat[0], bob[0]], [ann[0], bob[0], ann[1]]:
+        check(cluster)
+    store.entries.append(ann[3])
+    with pytest.raises(AssertionError, match="holds 2 entries"):
+        check(cluster)
