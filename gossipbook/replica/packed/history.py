@@ -82,8 +82,7 @@ class PackedHistory(MarketHistory):
         Raises an exception if the book is corrupt.
         """
         live, old = self.live, self.live.engine
-        if watched:
-            old.check()  # a repair must know all that was emitted, which the rollback removes
+        old.check()  # a repair must know all that was emitted, which the rollback removes
         rows = rows_of(live.order.applied_between(0, position), live.revision)
         kept = live.order.applied_between(position, old.position)
         tail, undone_count = UndoneCommands(old, position), live.undone_count
