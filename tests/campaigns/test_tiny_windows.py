@@ -2,6 +2,7 @@
 
 import pytest
 from campaigns.crash.faulty_io import unsupported_reason
+from campaigns.measures.campaign import WrongMeasure
 from campaigns.table import CAMPAIGNS
 
 SHORT_RUNS = {
@@ -59,3 +60,9 @@ def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
     monkeypatch.setattr("gossipbook.overlay.peering.Peering._mark_excess_links", lambda _: None)
     with pytest.raises(AssertionError, match="links that are not excess"):
         CAMPAIGNS["fuzz-tiny"].play(941732559208)
+
+
+@pytest.mark.long
+@pytest.mark.xfail(strict=True, raises=WrongMeasure, reason="a reader shifts when a peer packs")
+def test_corruption_without_anti_entropy_is_measured_alike_with_a_reader():
+    CAMPAIGNS["measures-tiny"].play(1062723188708)
