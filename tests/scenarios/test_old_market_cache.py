@@ -343,7 +343,7 @@ async def test_cached_start_precedes_the_transport_and_can_be_cancelled():
 
     with (
         patch.object(Packer, "_step", cancelling),
-        patch("gossipbook.peer.opening.restored_for_peer", restoring),
+        patch("gossipbook.peer.built_in_stores.restored_for_peer", restoring),
         trio.CancelScope() as scope,
     ):
         async with ann(transport=transport):

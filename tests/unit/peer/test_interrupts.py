@@ -83,7 +83,7 @@ def test_ctrl_c_with_a_real_store_and_transport_leaves_the_store_unlocked(tmp_pa
         finally:
             unlock(lock(store))
 
-    paths = "peer/opening", "peer/driver", "transport/tls", "storage/sqlite/store"
+    paths = "peer/opening", "peer/built_in", "peer/driver", "transport/tls", "storage/sqlite/store"
     assert lines_that_fail(run, lines_of(run, *paths)[::-stride]) == {}
 
 
