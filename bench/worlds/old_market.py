@@ -6,9 +6,12 @@ Ann's store is seeded with signed entries of one command each, dated ten to a se
     first      Bob is killed, and starts from his store without its cache, as after an upgrade
     restart    Bob stops, and starts again
     return     Cat, away since the first second, brings one order of that time, and fetches the rest
+    tools      all stop, and the commands backup, audit and record read Ann's store
     continue   Ann becomes the sole witness of a continuation, and the others follow
 
-Each stage must end with equal books, and prints its measures, because a full run takes long.
+Running peers must end each stage with equal books. A full run takes long, so each stage prints its
+measures.
+
 Nothing here completes a running replay, so each proceeds in steps, as beside a program's reads.
 """
 
@@ -77,6 +80,7 @@ async def _play(folder: Path, order_count: int) -> Measures:
             "first": story.start_without_cache,
             "restart": story.restart,
             "return": story.bring_old_order,
+            "tools": story.run_tools,
             "continue": story.continue_network,
             "follow": story.follow,
         }
@@ -178,13 +182,24 @@ class _Story:
             "late_subscribed_peak_mb": ann["peak_mb"],
         }
 
-    async def continue_network(self) -> Answer:
+    async def run_tools(self) -> Answer:
         self._last_state = await _call(self._peers["ann"], "trading_state")
         for peer in self._peers.values():
             await peer.end()
         self._bootstrap = []
+        store, copy = (str(self._processes.folder / name) for name in ("ann.db", "copy"))
+        measures: Answer = {}
+        for words in (["backup", store, copy], ["audit", store], ["record", store]):
+            measures |= await self._operate("run_command", words=words)
+        return measures
+
+    async def continue_network(self) -> Answer:
+        return await self._operate("add_witness", folder=str(self._processes.folder))
+
+    async def _operate(self, function: str, **arguments: Any) -> Answer:
+        """Call a function in a new process, so that its peak of memory is its own."""
         operator = await self._processes.start("operator")
-        measures: Answer = await _call(operator, "add_witness", folder=str(self._processes.folder))
+        measures: Answer = await _call(operator, function, **arguments)
         await operator.end()
         return measures
 
@@ -273,7 +288,21 @@ async def trading_state(peer: gb.Peer) -> Answer:
     return {"depth": repr(peer.depth(SYMBOL, levels=100_000)), "positions": repr(positions)}
 
 
+async def run_command(_: None, words: list[str]) -> Answer:
+    from click.testing import CliRunner  # lazy: the peers' memory must not include these
+
+    from gossipbook.cli.app import gossipbook
+
+    result = CliRunner().invoke(gossipbook, words, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return _used_by(words[0])
+
+
 async def add_witness(_: None, folder: str) -> Answer:
     terms = gb.Genesis(GENESIS.name, [MARKET], witnesses=[keypair_of("ann").peer_id])
     continue_network(Path(folder, "ann.db"), Path(folder, "next.network"), terms)
-    return {"continue_cpu_s": process_time(), "continue_peak_mb": peak_memory_bytes() / 1e6}
+    return _used_by("continue")
+
+
+def _used_by(tool: str) -> Answer:
+    return {f"{tool}_cpu_s": process_time(), f"{tool}_peak_mb": peak_memory_bytes() / 1e6}
