@@ -89,7 +89,9 @@ def recording():
     def read_root(peer):
         """Computing a root can reveal a corruption, so only the run's own reads are recorded."""
         root = PeerView.root.fget(peer)
-        records[-1].life_of(peer).note(records[-1].cluster.now_us, root=root)
+        record = records[-1]
+        record.root_read_us = record.cluster.now_us
+        record.life_of(peer).note(record.root_read_us, root=root)
         return root
 
     def count_trades(watcher, measures=Trades.measures):
@@ -131,6 +133,8 @@ class Record:
         """Churn can outlast that moment, and each peer that it restarts emits its trades anew."""
         self.rollbacks_counted_us = inf
         """Churn can outlast that moment too, so that some peers are down."""
+        self.root_read_us = inf
+        """The last read of a root. Churn can outlast it, and restart peers that nobody reads."""
         self.frames_sampled = {}
         """How many frames preceded each sample. More may follow within the same microsecond."""
         self._current = {}
