@@ -1,5 +1,7 @@
 """After a lost store in an open network, a stranger's answer does not let a peer sign."""
 
+from functools import partial
+
 import pytest
 import trio
 from support.protocol_driver import key
@@ -62,13 +64,16 @@ async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_befor
             shop.open(VISITOR, ANN),
             trio.open_nursery() as nursery,
         ):
-            nursery.start_soon(ann.submit, ORDER)
+            with trio.fail_after(6), pytest.raises(gb.OwnHeadUnconfirmed, match="take a new name"):
+                await ann.submit(ORDER)
+            nursery.start_soon(partial(ann.submit, ORDER, retry=True))
             await trio.sleep(600)
             assert not ann.entry_count and "take a new name" in ann.submit_obstacle
             shop.network.heal()
             await trio.sleep(60)
             assert bob.depth("TEA")[0][0].quantity == 2 and not bob.proofs()
-    assert caplog.text.count("signs nothing until a peer returns its log") == 1
+    notices = [text for text in caplog.messages if text.startswith("this key has lost its store")]
+    assert len(notices) == 1
 
 
 @virtual_time
