@@ -1,6 +1,7 @@
 """The one rule for `--alone`, which the commands and the manual state in the same words."""
 
 ALONE_RULE = (
-    "Use --alone only if the peer must sign before any other can link, and its store has "
-    "everything that its key has signed in this network. Pass it for that one start."
+    "Use --alone only if the peer must sign before any other can confirm its log, and its "
+    "store has everything that its key has signed in this network. Pass it only until the peer has "
+    "signed."
 )
