@@ -160,6 +160,14 @@ def test_freeze_reports_a_process_that_dies_before_it_stops(sleeper):
         sleeper.freeze()
 
 
+def test_ask_reports_a_process_that_dies_within_its_response(tmp_path):
+    peer = RemotePeer(0, "alice", tmp_path, key="alice")
+    peer.program = ("sh", "-c", """read line; printf '{"orders": ["TE'; kill -KILL $$""")
+    peer.start()
+    with pytest.raises(ProcessFailed, match="SIGKILL"):
+        peer.ask("orders")
+
+
 @pytest.fixture
 def frozen(tmp_path):
     """The running demo, while one peer process is stopped by SIGSTOP and cannot notice EOF."""
