@@ -59,7 +59,7 @@ async def turnover(network):
     """All regulars are replaced in a row, beside a laptop behind NAT. No successor can dial the
     laptop, so it must hear of them in time.
     """
-    laptop = await _join(network, is_dialable=False)
+    laptop = await join(network, is_dialable=False)
     for _ in range(network.world.size):
         await replacement(network, spared=laptop)
     await network.judge.check(network.regulars)
@@ -196,10 +196,10 @@ async def many_keys(network):
 async def _add_regular(network, *, staying):
     nat_share = 0.1 if network.world.size >= LARGE else 0.4  # two behind NAT cannot link
     is_dialable = len(addresses(staying)) < 2 or network.draw.random() >= nat_share
-    await _join(network, is_dialable=is_dialable)
+    await join(network, is_dialable=is_dialable)
 
 
-async def _join(network, *, is_dialable):
+async def join(network, *, is_dialable):
     newcomer = network.new_machine(network.regulars, is_dialable=is_dialable)
     network.regulars.append(newcomer)
     await network.start(newcomer)
