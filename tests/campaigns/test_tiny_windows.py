@@ -45,6 +45,7 @@ REGRESSIONS = {
     "catching up ends late after a replay": ("measures-tiny", 242853496705, {}),
     "excess links count against the link limit": ("fuzz-tiny", 941732559208, {}),
     "a fork's branches are equally long": ("measures-tiny", 441775476495, {}),
+    "churn crashes a peer once the roots are equal": ("measures-tiny", 714569672371, {}),
 }
 
 

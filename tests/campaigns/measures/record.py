@@ -16,7 +16,7 @@ import cbor2
 
 import gossipbook as gb
 from gossipbook.experiments.worlds._traffic import Traffic
-from gossipbook.experiments.worlds._watching import Books, Trades
+from gossipbook.experiments.worlds._watching import Books, Roots, Trades
 from gossipbook.framework import interface
 from gossipbook.log.entry import decode_run
 from gossipbook.peer_view import PeerView
@@ -89,10 +89,12 @@ def recording():
     def read_root(peer):
         """Computing a root can reveal a corruption, so only the run's own reads are recorded."""
         root = PeerView.root.fget(peer)
-        record = records[-1]
-        record.root_read_us = record.cluster.now_us
-        record.life_of(peer).note(record.root_read_us, root=root)
+        records[-1].life_of(peer).note(records[-1].cluster.now_us, root=root)
         return root
+
+    def sample_roots(watcher, second, sample=Roots.sample):
+        records[-1].roots_sampled_us = watcher.cluster.now_us
+        sample(watcher, second)
 
     def count_trades(watcher, measures=Trades.measures):
         records[-1].trades_counted_us = watcher.cluster.now_us
@@ -110,6 +112,7 @@ def recording():
     with (
         patch.object(gb.sim, "Cluster", recorded),
         patch.object(Books, "measures", count_rollbacks),
+        patch.object(Roots, "sample", sample_roots),
         patch.object(Traffic, "_sample", sample_traffic),
         patch.object(Trades, "measures", count_trades),
         patch.object(gb.sim.SimulatedPeer, "root", property(read_root)),
@@ -133,8 +136,8 @@ class Record:
         """Churn can outlast that moment, and each peer that it restarts emits its trades anew."""
         self.rollbacks_counted_us = inf
         """Churn can outlast that moment too, so that some peers are down."""
-        self.root_read_us = inf
-        """The last read of a root. Churn can outlast it, and restart peers that nobody reads."""
+        self.roots_sampled_us = inf
+        """Churn can outlast the last sample too, and restart peers that no sample has seen."""
         self.frames_sampled = {}
         """How many frames preceded each sample. More may follow within the same microsecond."""
         self._current = {}
