@@ -5,6 +5,8 @@ from campaigns.crash.faulty_io import unsupported_reason
 from campaigns.measures.campaign import WrongMeasure
 from campaigns.table import CAMPAIGNS
 
+from gossipbook.experiments.worlds import _watching
+
 SHORT_RUNS = {
     "schedules-tiny": {"seed": 0, "size": 3},
     "black-box-tiny": {"seed": 1, "size": 3},
@@ -46,6 +48,7 @@ REGRESSIONS = {
     "excess links count against the link limit": ("fuzz-tiny", 941732559208, {}),
     "a fork's branches are equally long": ("measures-tiny", 441775476495, {}),
     "churn crashes a peer once the roots are equal": ("measures-tiny", 714569672371, {}),
+    "the wait for equal books begins a replay": ("measures-tiny", 714569672357, {}),
 }
 
 
@@ -61,6 +64,17 @@ def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
     monkeypatch.setattr("gossipbook.overlay.peering.Peering._mark_excess_links", lambda _: None)
     with pytest.raises(AssertionError, match="links that are not excess"):
         CAMPAIGNS["fuzz-tiny"].play(941732559208)
+
+
+@pytest.mark.long
+def test_wrong_time_of_a_longer_run_is_found_despite_a_shifted_replay(monkeypatch):
+    def late_if_long(curves, name, wanted, *, since_s, measure=_watching.time_to_stabilize_s):
+        is_long = name == "roots" and curves["second"][-1] > 4
+        return measure(curves, name, wanted, since_s=since_s) + 0.1 * is_long
+
+    monkeypatch.setattr(_watching, "time_to_stabilize_s", late_if_long)
+    with pytest.raises(WrongMeasure, match=r"equal_s is 0\.5"):
+        CAMPAIGNS["measures-tiny"].play(714569672357)
 
 
 @pytest.mark.long
