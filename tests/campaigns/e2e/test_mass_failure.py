@@ -24,7 +24,9 @@ START_S = 8
 """The time for the processes to start, before the first peer opens."""
 JOIN_GAP_S = 0.15
 WARM_S = 8
-TIMEOUT_S = 90
+LINK_LIMIT_S = 90
+RECOVERY_LIMIT_S = 60
+"""Counts from the failure. On a busy machine, the majority alone needs over a minute to start."""
 
 BLACK_HOLE = """
 table inet silence {
@@ -57,10 +59,12 @@ def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
         for process in processes:
             assert process.stdout.readline() == b"linked\n"
         time.sleep(WARM_S)
-        majority, author, *_ = processes
+        majority, author, *readers = processes
         doomed.run("nft --file -", stdin=BLACK_HOLE)
         failed_s = time.time()
         author.stdin.write(b"submit\n")
+        for reader in readers:
+            reader.stdin.write(b"wait\n")
         majority.kill()  # its resets are dropped too
         delays_s = sorted(float(process.stdout.readline()) - failed_s for process in processes[1:])
     print("the survivors had the order after", *(f"{delay_s:.1f}" for delay_s in delays_s), "s")
@@ -78,21 +82,18 @@ async def run_peers(own, addresses, begin_s):
             transport = gb.TlsTransport(address)
             opening = gb.open_peer(GENESIS, keypair, transport=transport, bootstrap=bootstrap)
             peer = await stack.enter_async_context(opening)
-        nursery = await stack.enter_async_context(trio.open_nursery())
-        nursery.start_soon(submit_when_told, peer)
-        with trio.fail_after(TIMEOUT_S):
+        with trio.fail_after(LINK_LIMIT_S):
             while len(peer.peers()) < 2:
                 await trio.sleep(0.1)
-            print("linked", flush=True)
+        print("linked", flush=True)
+        await trio.lowlevel.wait_readable(sys.stdin)
+        with trio.fail_after(RECOVERY_LIMIT_S):
+            if sys.stdin.readline() == "submit\n":
+                await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
             while not peer.book("TEA").bids:
                 await trio.sleep(0.05)
         print(time.time(), flush=True)
-        await trio.sleep(TIMEOUT_S)  # the others may need this peer
-
-
-async def submit_when_told(peer):
-    await trio.lowlevel.wait_readable(sys.stdin)
-    await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        await trio.sleep(RECOVERY_LIMIT_S)  # the others may need this peer
 
 
 if __name__ == "__main__":
