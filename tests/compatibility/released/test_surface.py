@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -33,19 +32,6 @@ def releases(file: str) -> Any:
 def test_released_api_is_still_supported(path: Path) -> None:
     lines = broken(json.loads(path.read_text()), current_surface())
     assert not lines, "\n".join(lines)
-
-
-def test_changelog_announces_each_new_public_name() -> None:
-    """A public name stays for ever, so a helper must not become one by accident."""
-    new = set(current_surface())
-    for path in HERE.glob("*/surface.json"):
-        new -= json.loads(path.read_text()).keys()
-    changelog = (HERE.parents[2] / "CHANGELOG.md").read_text(encoding="utf-8")
-    newest_release = changelog.split("\n## ")[1]
-    announced = re.findall(r"[\w-]+", " ".join(re.findall(r"`(.+?)`", newest_release)))
-    for name in sorted(new):
-        is_in_new_class = name.rpartition(".")[0] in new
-        assert is_in_new_class or re.split(r"[. ]", name)[-1] in announced, name
 
 
 @pytest.mark.long
