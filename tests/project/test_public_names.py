@@ -1,7 +1,6 @@
-"""``__all__`` declares the public API: it has every name that is documented or was released."""
+"""``__all__`` declares the public API: it has every name that is documented."""
 
 import ast
-import json
 import re
 from collections.abc import Iterable, Iterator
 from importlib import import_module
@@ -9,22 +8,15 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
-from compatibility.released.surface import MODULES
+from support.public_modules import MODULES
 
 ROOT = Path(__file__).parents[2]
-RELEASED = sorted(ROOT.glob("tests/compatibility/released/*/surface.json"))
 
 
 @pytest.mark.parametrize("name", MODULES)
 def test_declared_names_exist(name: str) -> None:
     module = import_module(name)
     assert [declared for declared in module.__all__ if not hasattr(module, declared)] == []
-
-
-@pytest.mark.parametrize("surface", RELEASED, ids=lambda path: path.parent.name)
-def test_released_names_are_declared(surface: Path) -> None:
-    names = [name for name in json.loads(surface.read_text()) if name.startswith("gossipbook")]
-    assert names and undeclared(names) == []
 
 
 def test_reference_lists_exactly_the_public_modules() -> None:

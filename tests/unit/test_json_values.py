@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import pytest
 import trio
-from compatibility.released.examples import _header
+from compatibility.programs.peer_events import _header
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 from trio.testing import MockClock

@@ -35,8 +35,7 @@ from support.virtual_time import run_in_virtual_time
 import gossipbook as gb
 from gossipbook.storage.offline_peer import read_store
 
-OUR_STORES = [path for path in STORES if path.name != "users-store.db.gz"]
-FIRST_NETWORK_STORES = [path for path in OUR_STORES if path not in CONTINUED_STORES]
+FIRST_NETWORK_STORES = [path for path in STORES if path not in CONTINUED_STORES]
 DAY_S = 86_400
 
 
@@ -135,7 +134,6 @@ def test_offline_commands_read_a_released_store(released: Released, tmp_path: Pa
 # ------------------------------------------------------------------ tapes, networks, keys
 
 
-@pytest.mark.parametrize("released", OUR_STORES, ids=named, indirect=True)
 def test_tape_replays_to_the_same_trades(released: Released, tmp_path: Path) -> None:
     trades = tmp_path / "trades.csv"
     replayed = json.loads(command("replay", released.tape, "--json", "--trades", trades))

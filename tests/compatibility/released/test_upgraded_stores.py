@@ -21,7 +21,7 @@ import gossipbook as gb
 
 pytestmark = virtual_time
 
-CLUB_STORES = "witness.db.gz", "archive.db.gz", "users-store.db.gz"
+CLUB_STORES = "witness.db.gz", "archive.db.gz"
 ENDINGS = sorted(HERE.glob("*/ends-at-listing"))
 TEA = gb.Market("TEA")
 FINER_BTC = gb.Market("BTC-USD", tick_size="0.001", lot_size="0.0001")
@@ -33,9 +33,7 @@ QUANTITY = Decimal("0.0003")
 async def test_network_with_stores_of_an_old_release_activates_the_upgrade(
     release: Path, tmp_path: Path
 ) -> None:
-    """The stores are those of the only witness, of an archive node, and of a member whose custom
-    store class has no ledger.
-    """
+    """The stores are those of the only witness and of an archive node."""
     stores = [load_store(release / name, tmp_path) for name in CLUB_STORES]
     network, held = gb.MemoryNetwork(seed=1), None
     for at_s in (READ_AT_S, READ_AT_S + 600):

@@ -5,7 +5,7 @@ contents.
 starts in 2026), and keys from fixed seeds. There are three networks:
 
     club    one witness, membership changes, a checkpoint every few commands
-            -> witness (prunes), archive (keeps all), and users-store
+            -> witness (prunes) and archive (keeps all)
     board   four witnesses, of which one keeps trading alone; a member has forked its log
             -> unsealed
     open    any key may write, nothing becomes final, and an author has forked its log
@@ -22,7 +22,7 @@ import sqlite3
 import subprocess
 import sys
 import tarfile
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -30,8 +30,6 @@ from typing import Any
 
 import trio
 from compatibility.released.contents import contents, described, placed, terms_and_ledgers
-from compatibility.released.surface import one_line_each
-from compatibility.released.users_store import PickledStore
 from trio.testing import MockClock
 
 import gossipbook as gb
@@ -194,7 +192,7 @@ async def club(folder: Path) -> Desk:
         await alice.approve(gb.Remove(IDS["carol"]))
         await alice.approve(gb.Admit(IDS["dave"], witness=False))
         await trio.sleep(2)
-        dave = await desk.open("dave", store=PickledStore(folder / "users-store.db"))
+        dave = await desk.open("dave")
         await dave.wait_until_caught_up()
         for price in range(62_000, 62_012):
             await desk.submit(dave, limit("sell", str(price), "0.001"))
@@ -256,7 +254,7 @@ def run(scenario: Callable[..., Awaitable[Any]], *arguments: Any) -> Any:
 
 def write_stores(folder: Path, scratch: Path) -> None:
     for scenario, owners in (
-        (club, {"witness": "alice", "archive": "bob", "users-store": "dave"}),
+        (club, {"witness": "alice", "archive": "bob"}),
         (board, {"unsealed": "alice"}),
         (open_to_all, {"no-witnesses": "alice"}),
     ):
@@ -267,14 +265,11 @@ def write_stores(folder: Path, scratch: Path) -> None:
 
 def write_store(folder: Path, store: Path, desk: Desk, owner: str, **network_files: str) -> None:
     """Write a store with the files that belong to it, its tape and its JSON."""
-    is_sqlite = store.stem != "users-store"
-    if is_sqlite:
-        merge_wal(store)
+    merge_wal(store)
     recorded = network_files | run(read_again, store, desk, owner)
-    if is_sqlite:
-        tape, trades = folder / f"{store.stem}.tape", store.with_name("trades.csv")
-        recorded |= read_by_tools(store, tape, trades)
-    if is_sqlite and desk.genesis.witnesses:
+    tape, trades = folder / f"{store.stem}.tape", store.with_name("trades.csv")
+    recorded |= read_by_tools(store, tape, trades)
+    if desk.genesis.witnesses:
         recorded["export"] = command("trades", store).splitlines()
         recorded["net export"] = command("trades", store, "--net").splitlines()
     write_packed(folder / f"{store.stem}.json.gz", json.dumps(recorded).encode())
@@ -307,7 +302,7 @@ def open_store(
     store: Path, genesis: gb.Genesis, keypair: gb.Keypair, at_s: float = READ_AT_S, **options: Any
 ) -> Any:
     """Return a context manager that opens the store's peer, by default without a transport."""
-    options["store"] = PickledStore(store) if store.stem == "users-store" else store
+    options["store"] = store
     options["keep"] = "all" if store.stem in ARCHIVES else "recent"
     return gb.open_peer(genesis, keypair, alone=True, clock=clock_from(at_s), **options)
 
@@ -342,8 +337,10 @@ def write_networks(folder: Path) -> None:
     write_json(folder / "networks.json", {name: described(networks[name]) for name in networks})
 
 
-def write_json(path: Path, value: Any) -> None:
-    path.write_text(one_line_each(value))
+def write_json(path: Path, values: Mapping[str, Any]) -> None:
+    """Write a mapping as JSON with one line per key, for readable diffs."""
+    lines = [f" {json.dumps(key)}: {json.dumps(value)}" for key, value in values.items()]
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 def write_packed(path: Path, data: bytes) -> None:

@@ -10,7 +10,6 @@ from types import ModuleType
 import pytest
 import trio
 from compatibility.released.stores import command
-from compatibility.released.users_store import PickledStore
 from compatibility.upgrade.mixed_network import (
     KEYS,
     NAMES,
@@ -21,6 +20,7 @@ from compatibility.upgrade.mixed_network import (
     mixed_network,
 )
 from support.trio_peers import until
+from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb

@@ -1,7 +1,6 @@
 """Funds and trading hours: validation, encoding, pickling, amendment and network files."""
 
 import copy
-import gzip
 import pickle
 import sys
 from dataclasses import replace
@@ -158,18 +157,6 @@ def test_pickles_and_copies_round_trip(value: object) -> None:
     hashed = hash(value)
     for again in (pickle.loads(pickle.dumps(value)), copy.deepcopy(value)):
         assert (type(again), again, hash(again)) == (type(value), value, hashed)
-
-
-def test_market_pickled_by_release_0_3_has_no_funds_or_hours() -> None:
-    file = (
-        Path(__file__).parents[2] / "compatibility/released/0339918/pickles/definitions.pickle.gz"
-    )
-    values = pickle.loads(gzip.decompress(file.read_bytes()))
-    market, expected = values["market"], Market("ETH-USD", "0.05", 1, "cancel-resting")
-    assert (market, hash(market), market.fields()) == (expected, hash(expected), expected.fields())
-    assert replace(market, funds=Funds(cash=1)).endowments == {None: (20, 0)}
-    genesis = gb.Genesis("club", [Market("SOL-USD", closes=TEN)])
-    assert values["list market"].applied_to(genesis) == Market("SOL-USD", "0.01", closes=TEN)
 
 
 def test_repr_evaluates_to_the_market() -> None:

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 import trio
-from compatibility.released.users_store import PickledStore
 from support.scenario import limit
 from support.trio_peers import drain_events, keypair, linked_peers, until
+from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb

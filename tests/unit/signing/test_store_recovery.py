@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 import trio
-from compatibility.released.users_store import PickledStore
 from support.protocol_driver import key
 from support.shop import ANN, BOB, ORDER, VISITOR, Shop, seconds_to_submit
+from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb

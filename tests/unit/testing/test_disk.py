@@ -4,9 +4,9 @@ from itertools import count
 
 import pytest
 import trio
-from compatibility.released.users_store import PickledStore
 from support.scenario import GENESIS
 from support.trio_peers import keypair
+from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb

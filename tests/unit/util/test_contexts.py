@@ -9,8 +9,8 @@ from importlib import import_module
 
 import pytest
 import trio
-from compatibility.released.surface import MODULES
 from support.extras import import_aio
+from support.public_modules import MODULES
 from support.scenario import GENESIS
 from support.trio_peers import keypair
 from support.virtual_time import real_time, virtual_time

@@ -16,10 +16,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 import trio
-from compatibility.released.surface import MODULES, PRIVATE_CONSTRUCTORS
 from hypothesis import Phase, find, settings
 from support.messages import message, news
 from support.messages import run as run_of
+from support.public_modules import MODULES, PRIVATE_CONSTRUCTORS
 
 import gossipbook as gb
 from gossipbook import experiments, market_data, testing
