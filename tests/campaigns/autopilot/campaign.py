@@ -7,12 +7,11 @@ down there if it depends on timing.
 
 import random
 from collections import Counter
-from contextlib import nullcontext
 from dataclasses import replace
 
 import trio
 from campaigns.autopilot import episodes, nights
-from campaigns.autopilot.club import Club, previous_release_without_sockets
+from campaigns.autopilot.club import Club
 from campaigns.autopilot.hosting import Hosting
 from campaigns.autopilot.processor import charging_work
 from campaigns.autopilot.story import Story
@@ -33,8 +32,7 @@ EPISODES = {
     episodes.lost_store: 1,
     episodes.listing: 1,
 }
-MIXED_NIGHTS = {nights.night: 1.5}
-NIGHTS = MIXED_NIGHTS | {nights.night_with_a_server: 2, nights.loss_while_others_are_away: 1.5}
+NIGHTS = {nights.night: 1.5, nights.night_with_a_server: 2, nights.loss_while_others_are_away: 1.5}
 MAX_NIGHT_SIZE = 6
 """The cost of an evening grows with the cube of the members."""
 SHARED_SLEEP_CHANCE = 0.25
@@ -54,7 +52,6 @@ def play_drawn(seed, *, size=None, has_hosts):
         "stories behind NAT": world.has_nat,
         "stories with skewed clocks": world.max_clock_error_s > 0,
         "stories on a busy machine": world.slowness > 1,
-        "stories with the previous release": world.is_mixed,
     }
     return play(_drawn_plot, world, seed) + Counter(name for name in traits if traits[name])
 
@@ -82,7 +79,6 @@ def play(plot, world, seed=0):
     with (
         scratch() as folder,
         without_sockets(draw),
-        previous_release_without_sockets() if world.is_mixed else nullcontext(),
         charging_work(world.slowness),
         unwrapping_groups(),
     ):
@@ -93,7 +89,7 @@ def play(plot, world, seed=0):
 async def _drawn_plot(story):
     draw, world, weights = story.draw, story.club.world, EPISODES
     if world.size <= MAX_NIGHT_SIZE:
-        weights = EPISODES | (MIXED_NIGHTS if world.is_mixed else NIGHTS)
+        weights = EPISODES | NIGHTS
     # Drawn first, so that a seed keeps its episodes when the product's timing changes.
     drawn = [weighted(draw, weights) for _ in range(draw.randint(2, 4))]
     await story.admit(story.kinds(world.size - 2))
@@ -103,7 +99,6 @@ async def _drawn_plot(story):
         await episode(story)
         await story.resume()
         await (trio.sleep(draw.uniform(0, 6)) if draw.random() < 0.6 else story.until_change())
-    may_share_sleep = world.size <= MAX_NIGHT_SIZE and not world.is_mixed
-    if may_share_sleep and draw.random() < SHARED_SLEEP_CHANCE:
+    if world.size <= MAX_NIGHT_SIZE and draw.random() < SHARED_SLEEP_CHANCE:
         story.club.note("episode: shared_sleep")
         await nights.shared_sleep(story)

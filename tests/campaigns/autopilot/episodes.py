@@ -5,6 +5,8 @@ from campaigns.autopilot.judge import PATIENCE_S
 from campaigns.blackbox.history import require
 from campaigns.blackbox.scenes import until
 
+import gossipbook as gb
+
 
 async def quits(story):
     """Members stop cleanly, at once or within a second."""
@@ -57,7 +59,7 @@ async def lost_store(story):
     club = story.club
     await story.settle()
     victim = story.draw.choice(club.volunteers)
-    if club.witnesses() == [victim] or victim.is_released:
+    if club.witnesses() == [victim]:
         return
     await club.crash(victim)
     victim.delete_store()
@@ -78,7 +80,7 @@ async def listing(story):
     """One witness raises the funds or lists a market, and nobody else types."""
     await story.settle()
     host = story.draw.choice(story.club.witnesses())
-    peer, gb = host.peer, host.package
+    peer = host.peer
     number = len(peer.genesis.revisions)
     market = gb.Market(f"JAM{number}")
     if peer.genesis.market("TEA").funds:

@@ -51,6 +51,8 @@ class Call:
 class Hosting:
     def __init__(self, club, draw, counts):
         self._club, self._draw, self._counts = club, draw, counts
+        self.allows_refusals = False
+        """Whether all the calls of a step may be refused."""
         self._calls = []
         self._made = []  # the positions at which this affair's changes were reported as made
         self._next_s = 0
@@ -131,7 +133,7 @@ class Hosting:
             host.process.start_soon(self._call, host, call, ended)
         for ended in ends:
             await ended.wait()
-        if calls and not self._club.world.is_mixed:  # whose witnesses may ignore requests
+        if calls and not self.allows_refusals:
             require(not all(call.is_refused for call in calls), "any volunteer hosts", f"{calls}")
         await trio.sleep(draw.choice([0, 0.5, 2]))
         answers = {call.answer for call in calls}

@@ -58,12 +58,12 @@ class Judge:
             require(is_same, "there is one final history", f"seal {seal.number} of {member}")
 
     def _check_reads(self, member):
-        """No story has enough orders for pruning. But the previous release prunes at handovers.
+        """No story has enough orders for pruning.
 
         A member that returns beside a newcomer has to skip to the newcomer's checkpoint, by state
         sync. It must then find its earlier trades in the ledger.
         """
-        if self._club.world.is_mixed or not member.is_up:
+        if not member.is_up:
             return
         peer = member.peer
         number, earlier = self._reads.get(member, (0, set()))
@@ -223,8 +223,7 @@ class Judge:
             known = {key: peer.all_names[key] for key in peer.all_names.keys() - hosting.named_keys}
             require(known == names, "all members have names", f"{known}")
         for member in self._club.healthy:
-            if not member.is_released:
-                hosting.check_answers(member.peer)
+            hosting.check_answers(member.peer)
 
     def describe(self):
         lines = [""]

@@ -12,7 +12,6 @@ from campaigns.blackbox.history import require
 import gossipbook as gb
 
 KINDS = {Kind.VOLUNTEER: 10, Kind.PLAIN: 1}
-MIXED_KINDS = {Kind.VOLUNTEER: 2, Kind.RELEASED_VOLUNTEER: 5, Kind.RELEASED_PLAIN: 1}
 
 
 class Story:
@@ -72,8 +71,7 @@ class Story:
         return victims
 
     def kinds(self, count):
-        weights = MIXED_KINDS if self.club.world.is_mixed else KINDS
-        return [weighted(self.draw, weights) for _ in range(count)]
+        return [weighted(self.draw, KINDS) for _ in range(count)]
 
     async def rest(self, duration_s):
         """Let time pass in which nobody trades."""

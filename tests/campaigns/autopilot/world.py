@@ -1,4 +1,4 @@
-"""The circumstances of a story: its members' number, network, clocks, processor and releases."""
+"""The circumstances of a story: its members' number, network, clocks and processor."""
 
 from dataclasses import dataclass
 
@@ -25,17 +25,15 @@ class World:
     max_clock_error_s: float = 0
     slowness: float = 1
     """The factor on the prices of ``processor.py``."""
-    is_mixed: bool = False
-    """Whether some members run the previous release. Only its guarantees hold then."""
     has_hosts: bool = False
     """Whether any volunteer invites, and makes the calls of ``hosting.py``."""
 
 
 def draw_world(draw, size=None):
     size = size or weighted(draw, SIZES)
-    is_mixed = size > 2 and draw.random() < 0.2
-    is_skewed = not is_mixed and draw.random() < 0.35
-    is_busy = not is_mixed and draw.random() < 0.25
+    has_good_machines = size > 2 and draw.random() < 0.2
+    is_skewed = not has_good_machines and draw.random() < 0.35
+    is_busy = not has_good_machines and draw.random() < 0.25
     return World(
         size=size,
         link=draw.choice(LINKS),
@@ -43,7 +41,6 @@ def draw_world(draw, size=None):
         has_nat=draw.random() < 0.2,
         max_clock_error_s=8 if is_skewed else 0,
         slowness=(BUSY if is_busy else 1) * min(1, 5 / size) ** 2,  # the load of at most five
-        is_mixed=is_mixed,
     )
 
 

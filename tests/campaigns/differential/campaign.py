@@ -1,11 +1,10 @@
-"""The differential campaign: a program has the same results today as in the two previous releases,
+"""The differential campaign: a program has the same results today as in the previous release,
 except for those in ``corrections.py``. It needs git and the project's history.
 """
 
 import atexit
 import shutil
 from collections import Counter
-from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
@@ -14,35 +13,32 @@ from types import ModuleType
 from campaigns.differential.corrections import CORRECTIONS, Difference
 from campaigns.differential.player import Results, play
 from campaigns.differential.programs import Program, draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_13, RELEASE_0_14, import_release
+from compatibility.upgrade.mixed_network import RELEASE_0_15, import_release
 
 import gossipbook
 
-RELEASES = {"0.13": RELEASE_0_13, "0.14": RELEASE_0_14}
 ABSENT = "no such result"
 
 
 class ChangedResult(AssertionError):
-    """A result differs from that of a release, and no correction explains it."""
+    """A result differs from that of the previous release, and no correction explains it."""
 
 
 def play_seed(seed: int) -> Counter[str]:
-    return check_program(draw_program(seed), _package_of)
+    return check_program(draw_program(seed), _previous_release())
 
 
-def check_program(program: Program, package_of: Callable[[str], ModuleType]) -> Counter[str]:
-    """Compare today's results with those of each release, whose commit ``package_of`` imports."""
+def check_program(program: Program, previous: ModuleType) -> Counter[str]:
+    """Compare today's results with those of the previous release's package."""
     today = play(program, gossipbook)
     counts = Counter(trades=sum(map(len, _last_ledgers(today))))
-    for release, commit in RELEASES.items():
-        counts += compare(program, release, old=play(program, package_of(commit)), new=today)
-    return counts
+    return counts + compare(program, old=play(program, previous), new=today)
 
 
-def compare(program: Program, release: str, *, old: Results, new: Results) -> Counter[str]:
+def compare(program: Program, *, old: Results, new: Results) -> Counter[str]:
     """Count the equal and the corrected results. Raises ChangedResult for any other."""
     counts = Counter[str]()
-    corrections = [each for each in CORRECTIONS if each.is_announced_after(release)]
+    corrections = [each for each in CORRECTIONS if each.is_announced]
     for place in new | old:
         difference = Difference(program, place, old.get(place, ABSENT), new.get(place, ABSENT))
         if difference.old == difference.new:
@@ -51,9 +47,9 @@ def compare(program: Program, release: str, *, old: Results, new: Results) -> Co
         is_in_both = place in old and place in new
         found = [each for each in corrections if is_in_both and each.explains(difference)]
         if not found:
-            change = f"{place} is {difference.new!r}, and was {difference.old!r} in {release}"
+            change = f"{place} is {difference.new!r}, and was {difference.old!r}"
             raise ChangedResult(f"{change}:\n{program}")
-        counts[f"{found[0].explains.__name__} in {release}"] += 1
+        counts[found[0].explains.__name__] += 1
         if found[0].changes_state:
             break
     return counts
@@ -65,7 +61,7 @@ def _last_ledgers(results: Results) -> list[list]:
 
 
 @cache
-def _package_of(commit: str) -> ModuleType:
+def _previous_release() -> ModuleType:
     folder = Path(mkdtemp())
     atexit.register(shutil.rmtree, folder)
-    return import_release(commit, folder / commit)
+    return import_release(RELEASE_0_15, folder / RELEASE_0_15)

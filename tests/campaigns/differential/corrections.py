@@ -1,4 +1,4 @@
-"""The wrong results of earlier releases, which are the only ones that may differ from today's.
+"""The wrong results of the previous release, which are the only ones that may differ from today's.
 
 A row recognizes its fault as narrowly as it can, and counts only if it quotes the changelog.
 """
@@ -9,6 +9,8 @@ from typing import Any, NamedTuple
 from campaigns.differential.player import Place
 from campaigns.differential.programs import Program, Step
 from campaigns.e2e.machines import TODAY
+
+PREVIOUS_VERSION = "0.15.0"
 
 
 class Difference(NamedTuple):
@@ -24,16 +26,16 @@ class Difference(NamedTuple):
 
 
 class Correction(NamedTuple):
-    releases: tuple[str, ...]
     announcement: str
     explains: Callable[[Difference], bool]
     changes_state: bool = False
     """Whether the program's later results may differ too, and so cannot be compared."""
 
-    def is_announced_after(self, release: str) -> bool:
+    @property
+    def is_announced(self) -> bool:
         changelog = " ".join((TODAY / "CHANGELOG.md").read_text().split())
-        since_then, _ = changelog.split(f"## {release}.0 ")
-        return release in self.releases and self.announcement in since_then
+        since_then, _ = changelog.split(f"## {PREVIOUS_VERSION} ")
+        return self.announcement in since_then
 
 
 CORRECTIONS: tuple[Correction, ...] = ()

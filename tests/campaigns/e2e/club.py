@@ -305,21 +305,18 @@ async def open_club(
     folder: Path,
     software: Path = TODAY,
     *,
-    last_software: Path | None = None,
     has_witnesses: bool = True,
     default: Condition = CLEAR,
     orders_per_s: float = 2.0,
     checkpoint_every: int = 2048,
     seed: int = 0,
 ) -> AsyncIterator[Club]:
-    """Run five trading peers, of which all or none are witnesses. The last runs ``last_software``,
-    if that is given. Kills the processes on exit.
-    """
+    """Run five trading peers, of which all or none are witnesses. Kills the processes on exit."""
     async with trio.open_nursery() as nursery:
         club = Club(folder, nursery, default, orders_per_s=orders_per_s, seed=seed)
         club.has_witnesses = has_witnesses
         try:
-            await _start_founders(club, software, last_software or software, checkpoint_every)
+            await _start_founders(club, software, checkpoint_every)
             nursery.start_soon(club.watch)
             yield club
         finally:
@@ -329,11 +326,8 @@ async def open_club(
                     await machine.kill()
 
 
-async def _start_founders(
-    club: Club, software: Path, last_software: Path, checkpoint_every: int
-) -> None:
+async def _start_founders(club: Club, software: Path, checkpoint_every: int) -> None:
     club.machines = [await club.new_machine(name, software) for name in FOUNDERS]
-    club.machines[-1].software = last_software
     members = {
         machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
     }

@@ -1,7 +1,7 @@
 """The campaigns on real processes: a year's worth of incidents, and a failing network.
 
-Five members start a market with the version of commit ec9ea32, and upgrade: four together, then the
-last. Then disks, keys and clocks fail, members join and leave, and markets are listed and refined,
+Five members start a market with the version of commit ec9ea32, and all stop, install today's, and
+start. Then disks, keys and clocks fail, members join and leave, and markets are listed and refined,
 while all keep trading. A second market, in member folders, changes hands and loses laptops.
 
 After each incident the operators follow the product's advice, and the network must become healthy
@@ -30,8 +30,6 @@ from campaigns.e2e.machines import TODAY, source_of
 from support.tiny_windows import with_tiny_windows
 
 RELEASED = "ec9ea32"
-QUORUM = 4
-"""The quorum of the five initial witnesses."""
 MIN_MEMBERS, MAX_MEMBERS = 4, 7
 """The bounds on the number of members, for admissions and removals."""
 
@@ -108,14 +106,13 @@ async def run_year(
             await INCIDENTS[name](club, random)
             log(f"{name}: resolved; healthy after {await club.until_healthy():.1f} s")
 
-        upgrade_order = random.sample(club.machines, len(club.machines) if begin else 0)
-        for group in (upgrade_order[:QUORUM], upgrade_order[QUORUM:]) if begin else ():
-            for machine in group:
+        if begin:
+            for machine in club.machines:
                 await machine.stop()
-            for machine in group:
+            for machine in random.sample(club.machines, len(club.machines)):
                 machine.software = TODAY
                 await club.start(machine)
-            log(f"{', '.join(machine.name for machine in group)} were upgraded together")
+            log("all peers were upgraded")
         log(f"healthy after {await club.until_healthy():.1f} s")
         for name in incidents:
             if name == "removed" and len(club.machines) <= MIN_MEMBERS:

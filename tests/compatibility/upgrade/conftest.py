@@ -30,9 +30,3 @@ def package_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Modu
 def old(request: pytest.FixtureRequest, package_of: Callable[[str], ModuleType]) -> ModuleType:
     """The package of the commit that the test's module names as its ``RELEASE``."""
     return package_of(request.module.RELEASE)
-
-
-@pytest.fixture(params=[1, 2], ids=["level 1", "level 2"])
-def level(request: pytest.FixtureRequest) -> int:
-    """The protocol level at which the network runs."""
-    return request.param

@@ -1,4 +1,4 @@
-"""A network of 0.3 is upgraded with the same stores: a quorum at once."""
+"""A network of 0.3 is upgraded with the same stores: stop, install, start."""
 
 from __future__ import annotations
 
@@ -24,7 +24,6 @@ from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.overlay.capabilities import TOO_OLD
 
 pytestmark = [pytest.mark.long, virtual_time]
 
@@ -46,19 +45,17 @@ async def begin_with_history(network: MixedNetwork, *names: str) -> None:
 # ------------------------------------------------------------------ activation
 
 
-async def test_upgraded_quorum_activates_and_refuses_the_others_until_they_follow(
-    old: ModuleType, tmp_path: Path, caplog: pytest.LogCaptureFixture
+async def test_upgraded_quorum_activates_and_the_others_follow(
+    old: ModuleType, tmp_path: Path
 ) -> None:
     async with mixed_network(old, tmp_path) as network:
         await begin_with_history(network, *NAMES[:5])
-        await network.start(gb, *QUORUM)
+        await network.stop(*QUORUM)
+        sold = await network["erin"].submit(network.order("erin", "sell", 9, 2, "TEA"))
+        await network.upgrade(*QUORUM)
         await network.until_active()
         await network.trade("alice", "bob")
         await network.pass_checkpoints("alice", 4)
-        assert any(TOO_OLD in record.message for record in caplog.records)
-        for name in ("dave", "erin"):
-            assert network[name].statistics().final_trades == 3
-        sold = await network["erin"].submit(network.order("erin", "sell", 9, 2, "TEA"))
 
         await network.start(gb, "dave", "erin", "frank")
         await until(lambda: network["alice"].book("TEA").best_ask is not None, "the ask arrives")
@@ -76,8 +73,7 @@ async def test_witness_that_missed_the_pruned_trades_takes_part_in_activation(
         await network.trade("dave", "carol")
         await network.stop("dave")
         await begin_with_history(network)
-        await network.stop(*QUORUM)
-        await network.start(gb, "alice", "bob", "dave", "erin")
+        await network.upgrade("alice", "bob", "dave", "erin")
         await network.until_active(within_s=20)
         assert await network.check_settlement() == 3
 
@@ -89,8 +85,7 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
         await network.start(old, *WITNESSES)
         await network.list_market(["alice", "bob"], "JAM")
         await network.trade("alice", "bob")
-        await network.stop("bob")
-        await network.start(gb, "alice", "carol", "dave")
+        await network.upgrade("alice", "carol", "dave")
         await network.pass_checkpoints("carol", 4)
         await network.start(gb, "bob")
         expected = [(JAM, (KEYS["alice"], KEYS["bob"]), 1)]
@@ -107,13 +102,13 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
 async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next_network(
     old: ModuleType, package_of, tmp_path: Path
 ) -> None:
-    """The seal reaches this version through Frank, who runs 0.4, and Erin, who runs 0.6."""
+    """Dave and Erin run 0.6, and store the seal, which reaches them through Frank's 0.4."""
     async with mixed_network(old, tmp_path) as network:
         await begin_with_history(network, *WITNESSES)
         own_store = PickledStore(tmp_path / "erin.pickle")
         await network.start(package_of(RELEASE_0_4), "frank")
         await network.start(package_of(RELEASE_0_6), "erin", store=own_store)
-        await network.start(gb, "dave")
+        await network.start(package_of(RELEASE_0_6), "dave")
         await network.trade("dave", "erin")
         await network.list_market(QUORUM, "JAM")
         await until(lambda: len(network["alice"].genesis.markets) == 3, "0.3 has continued")
@@ -122,14 +117,15 @@ async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next
             with pytest.raises(gb.PeerClosed, match="restart this peer with the same store"):
                 await network.place(name, "buy", 1)
 
-        await network.stop("erin", "frank")
+        next_id = network["alice"].genesis.network_id
+        await network.stop(*network.running)
         genesis, key = gb.Genesis.load(network.file), gb.Keypair.from_seed(bytes([5]) * 32)
         with pytest.raises(gb.StoreError, match=r"cannot follow.*that network's file and a new"):
             async with gb.open_peer(genesis, key, store=own_store):
                 pass
 
         await network.start(gb, "dave")
-        assert network["dave"].genesis.network_id == network["alice"].genesis.network_id
+        assert network["dave"].genesis.network_id == next_id
         await network.start(gb, *QUORUM)
         await network.list_market(QUORUM, "TEA", tick_size="0.5", lot_size="0.1")
         await network.until_listed(FINER_TEA)
@@ -151,7 +147,7 @@ async def test_ledger_begins_at_the_checkpoint_before_activation(
         await network.pass_checkpoints("alice", 3)
         await trio.sleep(3)
         await network.trade("alice", "bob", "11", "2")
-        await network.start(gb, "alice", "bob", keep="all")
+        await network.upgrade("alice", "bob", keep="all")
         await network.list_market(["alice"], "TEA", tick_size="0.5", lot_size="0.1")
         await network.until_listed(FINER_TEA)
         await network.trade("bob", "alice", "10.5", "0.1")

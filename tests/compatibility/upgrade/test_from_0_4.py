@@ -1,4 +1,4 @@
-"""Release 0.4 has no roster: its stores lack successions, and it skips those of a network file."""
+"""Release 0.4 has no roster, so its stores lack successions."""
 
 from __future__ import annotations
 
@@ -17,15 +17,11 @@ from compatibility.upgrade.mixed_network import (
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
-import gossipbook as gb
-from gossipbook.replica.approval_payload import encode_statements
-from gossipbook.replica.statements import Claim, Kind, Statement
-
 pytestmark = pytest.mark.long
 
 RELEASE = RELEASE_0_4
 UPGRADED, QUORUM = NAMES[:2], NAMES[:3]
-ERIN, FRANK, HEIR = KEYS["erin"], KEYS["frank"], keypair(7).peer_id
+ERIN, HEIR = KEYS["erin"], keypair(7).peer_id
 
 
 async def approve(network: MixedNetwork, names: tuple[str, ...], kind: str, *arguments) -> None:
@@ -42,26 +38,8 @@ async def test_succession_that_only_0_4_has_seen_is_stated_by_hand(
         await network.start(old, *NAMES[:4])
         await approve(network, QUORUM, "Replace", ERIN, HEIR)
         await network.pass_checkpoints("carol", 3)
-        await network.stop(*network.running)
-        await network.start(gb, *QUORUM)
+        await network.upgrade(*QUORUM)
         carol = network["carol"]
         assert carol.replica.unstated_keys() == [ERIN]
         await approve(network, UPGRADED, "Replace", ERIN, HEIR)
         assert carol.replica.unstated_keys() == [] and carol.keys_of(ERIN) == (HEIR, ERIN)
-
-
-def test_0_4_reads_a_network_file_without_its_non_ascii_names(
-    old: ModuleType, tmp_path: Path
-) -> None:
-    genesis = gb.Genesis("club", [gb.Market("TEA")], {"erin": ERIN, "José": FRANK})
-    genesis.save(tmp_path / "club.network")
-    loaded = old.Genesis.load(tmp_path / "club.network")
-    assert (loaded.network_id, loaded.names) == (genesis.network_id, {ERIN: "erin"})
-
-
-def test_0_4_reads_a_network_file_with_a_roster(old: ModuleType, tmp_path: Path) -> None:
-    genesis = gb.Genesis("club", [gb.Market("TEA")], KEYS)
-    roster = encode_statements([Statement(Kind.SUCCESSOR, HEIR, Claim(1, ERIN))])
-    genesis._with_roster(roster).save(tmp_path / "club.network")
-    loaded = old.Genesis.load(tmp_path / "club.network")
-    assert (loaded.network_id, loaded.names) == (genesis.network_id, genesis.names)

@@ -1,4 +1,4 @@
-"""Packed history has the results of 0.14, which packs nothing, and those of the reference model.
+"""Packed history has the results of 0.15 without packing, and those of the reference model.
 
 The stories, and the two comparisons, are in ``packed/``. Odd seeds interleave replays with
 arrivals.
@@ -7,7 +7,7 @@ arrivals.
 from collections import Counter
 
 import pytest
-from compatibility.upgrade.mixed_network import RELEASE_0_14
+from compatibility.upgrade.mixed_network import RELEASE_0_15
 from compatibility.upgrade.packed import faults
 from compatibility.upgrade.packed.against_model import DiffersFromModel
 from compatibility.upgrade.packed.against_release import DiffersFromRelease
@@ -16,7 +16,7 @@ from compatibility.upgrade.packed.stories import draw_story
 
 pytestmark = pytest.mark.long
 
-RELEASE = RELEASE_0_14
+RELEASE = RELEASE_0_15
 AT_ONCE_SEEDS = 0, 4
 INTERLEAVED_SEEDS = 3, 5
 """The stories of CI, each of which has every kind of incident."""
@@ -69,7 +69,7 @@ def test_further_stories_have_the_same_results(first, old):
 
 
 @each_fault
-def test_comparison_with_0_14_catches_a_planted_fault(plant, old, monkeypatch):
+def test_comparison_with_0_15_catches_a_planted_fault(plant, old, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(DiffersFromRelease):
         play(draw_story(SEED_BY_FAULT[plant]), release=old, with_model=False)

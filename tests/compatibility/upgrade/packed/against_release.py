@@ -1,4 +1,4 @@
-"""Compares a packing replica with one of 0.14, which keeps every command in one engine."""
+"""Compares a packing replica with one of 0.15, which is told to keep all commands in one engine."""
 
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
@@ -17,7 +17,7 @@ Reads = Iterator[tuple[object, object]]
 
 
 class DiffersFromRelease(AssertionError):
-    """A result is not that of 0.14."""
+    """A result is not that of 0.15."""
 
 
 def check_updates(ours: Player, theirs: Player) -> None:
@@ -126,7 +126,7 @@ def _log_reads(player: Player, random: Random) -> Reads:
 
 def _require_equal(label: object, ours: object, theirs: object) -> None:
     if _plain(ours) != _plain(theirs):
-        raise DiffersFromRelease(f"{label}: {ours!r:.2000}, but 0.14 has {theirs!r:.2000}")
+        raise DiffersFromRelease(f"{label}: {ours!r:.2000}, but 0.15 has {theirs!r:.2000}")
 
 
 def _plain(value: Any) -> Any:

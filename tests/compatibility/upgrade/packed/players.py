@@ -1,4 +1,4 @@
-"""Players: a replica of 0.14 or of this version, with a store file, that a story drives."""
+"""Players: a replica of 0.15 or of this version, with a store file, that a story drives."""
 
 from collections import deque
 from importlib import import_module
@@ -19,7 +19,7 @@ ALL_COMMANDS = 1 << 62
 
 
 class Player:
-    """The replica of a release that does not pack. Updates collect in ``updates``."""
+    """The replica of a release, which is told not to pack. Updates collect in ``updates``."""
 
     def __init__(self, package: ModuleType, story: Story, path: Path) -> None:
         self.package = package
@@ -34,16 +34,13 @@ class Player:
         return import_module(f"{self.package.__name__}.{name}")
 
     def history(self, symbol: str) -> Any:
-        return self.replica.market(symbol)
+        return self.replica.history(symbol)
 
     def update_since(self, symbol: str, position: int) -> Any:
-        return self.history(symbol).history_since(position)
+        return self.history(symbol).update_since(position)
 
     def trades_of(self, symbol: str, author: bytes, last: int | None) -> list[Any]:
-        """Return an author's newest trades, for which 0.14 has no query."""
-        every = self.replica.queries.trades(symbol)
-        trades = [trade for trade in every if author in (trade.taker.author, trade.maker.author)]
-        return trades if last is None else trades[max(0, len(trades) - last) :]
+        return self.replica.queries.trades(symbol, last, author=author)
 
     # ---------------------------------------------------------------- entries
 
@@ -137,15 +134,6 @@ class PackingPlayer(Player):
         super().save()
         with patch.object(self, "save"):
             super().restart()
-
-    def history(self, symbol: str) -> Any:
-        return self.replica.history(symbol)
-
-    def update_since(self, symbol: str, position: int) -> Any:
-        return self.history(symbol).update_since(position)
-
-    def trades_of(self, symbol: str, author: bytes, last: int | None) -> list[Any]:
-        return self.replica.queries.trades(symbol, last, author=author)
 
     def _match(self, replay_steps: int | None) -> None:
         if replay_steps is None:
