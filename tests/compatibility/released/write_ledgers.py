@@ -120,5 +120,5 @@ async def postpone_activation(scratch: Path, owner: str) -> Desk:
         peer = await desk.open(owner, store=old.store, clock=clock_from(READ_AT_S - 300))
         await desk.submit(peer, gb.MarketOrder("QUIET", "buy", quantity=1))
         await trio.sleep(2)
-        assert not peer.upgrade.is_active
+        assert peer.protocol_level == 0
         return desk
