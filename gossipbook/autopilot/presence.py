@@ -28,9 +28,9 @@ from gossipbook.autopilot.policy import GRACE_US, LAST_TURN, MAX_SEATS, Seat, Vi
 from gossipbook.autopilot.ranking import MAX_REMEMBERED_KEYS, Ranking
 from gossipbook.framework.component import Component, Context
 from gossipbook.identity import PeerId
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.replica.member_changes import Demote
 from gossipbook.util.limits import drop_oldest
 
@@ -76,7 +76,7 @@ class Presence(Component):
         def volunteers(
             link: Link,
         ) -> bool:  # a link that has replaced another has no flags at first
-            return link.has(Capability.VOLUNTEER) if link.has_pinged else link.peer_id in before
+            return link.has(StatusFlag.VOLUNTEER) if link.has_pinged else link.peer_id in before
 
         self._volunteers_us = {
             key: before.get(key, now_us)

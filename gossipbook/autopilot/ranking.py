@@ -36,9 +36,9 @@ from gossipbook.autopilot.policy import GRACE_US
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
 from gossipbook.identity import PeerId
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.sync.past_witnesses import PastWitnesses
 from gossipbook.util.limits import drop_oldest
 
@@ -131,7 +131,7 @@ class Ranking(Component):
             self._woke_us = self._outbox.now_us
             self._scopes_before_sleep = self._own_scopes()
             self._linked_through_sleep = {
-                key for key, link in self._peering.by_peer.items() if link.has(Capability.VOLUNTEER)
+                key for key, link in self._peering.by_peer.items() if link.has(StatusFlag.VOLUNTEER)
             }
             self._own = _Tenure(since_us=self._outbox.now_us + WAKING_US)
 

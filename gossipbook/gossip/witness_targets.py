@@ -23,16 +23,16 @@ from gossipbook.gossip.targets import PUSH, Targets
 from gossipbook.gossip.turns import Wait
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.mesh import NO_MESH
+from gossipbook.overlay.status_flags import StatusFlag
 
 HINTED_LINKS = 2
 """The number of links that get a hint of an entry that its author or a sole witness has pushed to
 them all. They are the next ones in key order.
 """
 
-RELIES_ON_HUB = Capability.DIRECT_SEALS | Capability.ONE_LINK
+RELIES_ON_HUB = StatusFlag.DIRECT_SEALS | StatusFlag.ONE_LINK
 """A peer with either flag expects its entries from the sole witness, and not from other links."""
 
 
@@ -77,7 +77,7 @@ class WitnessTargets(Targets):
         """Return the links that get these entries from a sole witness, or within ``mesh``."""
         hub = self._peering.by_peer.get(self._hub) if self._hub else None
         if hub and hub.has_pinged and hub.presumed_length(head.author) >= head.length:
-            return {link.id: link for link in lacking if link.has(Capability.DIRECT_SEALS)}
+            return {link.id: link for link in lacking if link.has(StatusFlag.DIRECT_SEALS)}
         if mesh == NO_MESH:
             return {}
         return {link.id: link for link in lacking if link.mesh == mesh}
@@ -104,7 +104,7 @@ class WitnessTargets(Targets):
         if any(link.peer_id == hub for link in awaited.values()):
             # The sole witness will serve its links. A few get our copy now, in case it skips some.
             others = [link for link in lacking if link.id not in awaited]
-            members = self._ring([link for link in others if link.has(Capability.DIRECT_SEALS)])
+            members = self._ring([link for link in others if link.has(StatusFlag.DIRECT_SEALS)])
             served_count = HINTED_LINKS if mode == PUSH else 0
             awaited |= {link.id: link for link in members[served_count:]}
         return awaited

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import LinkId
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link, PerLink
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.randomness import jittered
 
 IDLE_AFTER_US = 10_000_000
@@ -50,7 +50,7 @@ class Idling(Component):
         """Return to the full rate. If this peer was idle, run a ping round at once."""
         if self.is_idle:
             for link in self._links.values():
-                if link.has(Capability.ONE_LINK):
+                if link.has(StatusFlag.ONE_LINK):
                     link.want_samples(self._outbox.now_us)
             self._outbox.after("ping", 0)
         self.is_idle = False
@@ -72,7 +72,7 @@ class Idling(Component):
         idle neighbours are rationed, so one that is never idle cannot take the others' turns.
         """
         now_us = self._outbox.now_us
-        if self.is_idle and link.has(Capability.IDLE) and self._compared_us[link] >= self._woken_us:
+        if self.is_idle and link.has(StatusFlag.IDLE) and self._compared_us[link] >= self._woken_us:
             if now_us < self._next_comparison_us:
                 return False
             self._next_comparison_us = now_us + REST_US

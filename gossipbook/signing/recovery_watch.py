@@ -6,9 +6,9 @@ newcomer's submissions wait longer, since the witness admits nobody meanwhile.
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.overlay.access import Access
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.signing.recovery_wait import RECOVERY_WAIT_US
 
 ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US
@@ -42,7 +42,7 @@ class RecoveryWatch(Component):
 
     def _follow_witness(self) -> None:
         link = self._witness_link
-        is_recovering = link is not None and link.has(Capability.LOST_VOTES)
+        is_recovering = link is not None and link.has(StatusFlag.LOST_VOTES)
         self._access.set_witness_recovering(is_recovering)
         if is_recovering and not self._replica.may_write(self._own_id):
             self._patient_until_us = self._outbox.now_us + ADMISSION_SLACK_US

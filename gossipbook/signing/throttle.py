@@ -11,8 +11,8 @@ again, so the author first waits for longer than its flood has already lasted.
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.signing.fair_share import MIN_BYTES_PER_S, SPIKE_US, FloodWatch
 
 REGAIN_US = 20_000_000
@@ -84,7 +84,7 @@ class Throttle(Component):
         if key is None or key == self._own_id:
             return self._own_id in self._flood_watch.throttled
         link = self._peering.by_peer.get(key)
-        return link is not None and link.has(Capability.SLOW_DOWN)
+        return link is not None and link.has(StatusFlag.SLOW_DOWN)
 
     def slow_down(self, sealed_bytes_per_s: int) -> None:
         """Record that the flag is set. The argument is the rate achieved so far."""

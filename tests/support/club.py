@@ -7,7 +7,7 @@ from support.protocol_driver import key
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 
 TEA = gb.Market("TEA")
 GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], quorum="majority")
@@ -37,5 +37,5 @@ async def place_promptly(peer):
 def volunteers(cluster, at=0):
     """Return the peers that tell the peer ``at`` that they volunteer."""
     links = cluster.peers[at].running.links
-    keys = [link.peer_id for link in links if link.has(Capability.VOLUNTEER)]
+    keys = [link.peer_id for link in links if link.has(StatusFlag.VOLUNTEER)]
     return [index for index, peer in enumerate(cluster.peers) if peer.peer_id in keys]

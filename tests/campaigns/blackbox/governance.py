@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.log.seal import UpgradeSeal
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.testing.player import Player
 
 TRADING_AFTER_SCENES_S = 1.0
@@ -243,4 +243,4 @@ def check_clocks(plan: Governance, peers: list[gb.Peer], counts: Counter[str]) -
         counts["clock steps"] += 1
         counts["clock steps at a witness with one link"] += bool(plan.witness_step_s)
         counts["clock steps at several witnesses"] += bool(plan.witness_clocks_s)
-        counts["clock steps in a star"] += any(link.has(Capability.ONE_LINK) for link in links)
+        counts["clock steps in a star"] += any(link.has(StatusFlag.ONE_LINK) for link in links)

@@ -52,7 +52,7 @@ from support.tiny_windows import with_tiny_windows
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.payload import Placement
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 from gossipbook.util.disk import scratch_folder
@@ -584,7 +584,7 @@ async def _program(
         nursery.start_soon(grant_funds, peer, history, case.grants_s)
         if (wait_s := case.trading_begins_s - history.elapsed_s()) > 0:
             await trio.sleep(wait_s)
-            counts["idle links"] += sum(link.has(Capability.IDLE) for link in peer.running.links)
+            counts["idle links"] += sum(link.has(StatusFlag.IDLE) for link in peer.running.links)
         await Trader(peer, history, reads_writes=subscribes).run()
 
 

@@ -34,8 +34,8 @@ from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_hea
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.peer_exchange import MAX_PEERS, Peers
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.names.roster import MAX_STATEMENTS
@@ -294,7 +294,7 @@ class Usurp(Brief):
         for liar in cluster.liars:
             liar.running.activation.upgraded = upgraded
             liar.running.activation.accepts = lambda *_: True
-            liar.running._peering.pings.announce(Capability.WANTS_LEVEL, True, at_once=True)
+            liar.running._peering.pings.announce(StatusFlag.WANTS_LEVEL, True, at_once=True)
         return 0
 
 

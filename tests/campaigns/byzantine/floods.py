@@ -9,7 +9,7 @@ from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.oracles import LEAST_BYTES_PER_S, RECOVERY_S, require
 
 import gossipbook as gb
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 
 FLOOD_S = 5
 """Enough to notice a flood, and to halve its rate to below the least one."""
@@ -104,4 +104,4 @@ class Flood:
 
 def _is_asked(peer, *, by):
     link = peer.running._peering.by_peer.get(by)
-    return link is not None and link.has(Capability.SLOW_DOWN)
+    return link is not None and link.has(StatusFlag.SLOW_DOWN)

@@ -9,11 +9,11 @@ from campaigns.byzantine.mutations import Mutator
 from campaigns.byzantine.rewriter import Rewriter
 
 from gossipbook.log.entry import sign_entry
-from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.overlay.pings import Pong
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 
-OFFER_BIT = ping_token(Capability.CORRECTED_CLOCK, 0, mesh=0)
+OFFER_BIT = ping_token(StatusFlag.CORRECTED_CLOCK, 0, mesh=0)
 TRICKLE_GAP_S = 15
 """Just below the longest time for which a peer waits for the next part of a download."""
 

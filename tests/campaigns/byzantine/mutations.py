@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from campaigns.byzantine.fields import FIELDS
 
-from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 
 MUTATIONS = {
     "message": ("withhold", "delay", "trickle", "replay", "volunteer"),
@@ -52,7 +52,7 @@ class Mutator:
         if mutation == "old":
             return self._old(value, path)
         if mutation in FLAGS.get(path, ()):
-            return value ^ ping_token(Capability[mutation], 0, mesh=0)
+            return value ^ ping_token(StatusFlag[mutation], 0, mesh=0)
         if isinstance(value, bytes):
             return value[:-1] if mutation == "shorten" else self._random.randbytes(len(value) or 1)
         if isinstance(value, tuple):

@@ -30,7 +30,7 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
@@ -45,7 +45,7 @@ ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
 
 T = TypeVar("T")
 
-LEDGER_BIT = int(Capability.LEDGER) << CAPABILITY_SHIFT
+LEDGER_BIT = int(StatusFlag.LEDGER) << CAPABILITY_SHIFT
 REQUIRED_BITS = LEDGER_BIT | LEVEL_BIT
 """A peer closes a link whose ping lacks the flag of the level."""
 
@@ -211,7 +211,7 @@ class Grammar:
         """
         low = self.random.below(128)
         is_outdated = low == 126
-        flags = low | low % 8 << 11 | (Capability.SLOW_DOWN.value if low >= 64 else 0)
+        flags = low | low % 8 << 11 | (StatusFlag.SLOW_DOWN.value if low >= 64 else 0)
         return flags << CAPABILITY_SHIFT | (LEDGER_BIT if is_outdated else REQUIRED_BITS)
 
     def block(self) -> Block:

@@ -32,7 +32,7 @@ from gossipbook.framework.interface import Learn
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
-from gossipbook.overlay.capabilities import Capability, ping_token
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message, News, encode_message
 from gossipbook.sim.checkers import check_books, check_replay
@@ -75,7 +75,7 @@ TIGHT = GossipConfig(
 DELAYS_US = (0, 1, 1_000, 5_000, 20_000, 100_000, 500_000, 1_000_000, 2_500_000, 6_000_000)
 FLOODS = (6, 6, 6, 450)
 OFFSETS_US = (0, 0, 0, 200_000, -200_000, 3_000_000, -3_000_000, 3_600_000_000)
-OFFER_BIT = ping_token(Capability.CORRECTED_CLOCK, 0)
+OFFER_BIT = ping_token(StatusFlag.CORRECTED_CLOCK, 0)
 
 
 class Kind(IntFlag):

@@ -10,8 +10,8 @@ from oracles.judge import judge
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.overlay.pings import Pings, Pong
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 
 pytestmark = pytest.mark.long
 
@@ -185,7 +185,7 @@ def test_liar_moves_only_the_peers_that_have_no_other_link(
         if pings._own_id != run.cluster.peers[liar].peer_id:
             return answer
         return Pong(
-            token | ping_token(Capability.CORRECTED_CLOCK, 0), answer.wall_us + by_s * 10**6
+            token | ping_token(StatusFlag.CORRECTED_CLOCK, 0), answer.wall_us + by_s * 10**6
         )
 
     with patch.object(Pings, "_pong", pong):

@@ -18,7 +18,7 @@ from gossipbook.genesis import Market, time_at
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
-from gossipbook.overlay.capabilities import Capability, flags_in, ping_token
+from gossipbook.overlay.status_flags import StatusFlag, flags_in, ping_token
 from gossipbook.protocol.messages import Ping, encode_message
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
@@ -103,7 +103,7 @@ def test_vector_follows_specification(name: str) -> None:
 
 
 def test_ping_message_encodes_capability_flags_in_its_token_field() -> None:
-    token = ping_token(Capability.LEDGER | Capability.READY, 7)
+    token = ping_token(StatusFlag.LEDGER | StatusFlag.READY, 7)
     assert encode_message(Ping(token, START_MS * 1_000)) == BLOCKS["ping-with-flags"]
     assert (flags_in(token), flags_in(7)) == (3, 0)
 

@@ -24,7 +24,7 @@ from gossipbook.genesis import time_at
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import ACCEPT, Seal, UpgradeSeal, Vote
-from gossipbook.overlay.capabilities import Capability
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
@@ -157,7 +157,7 @@ def test_new_network_activates_upgrade_with_its_first_seal() -> None:
 def test_member_that_poses_as_release_0_5_is_refused_and_delays_nothing() -> None:
     cluster = Cluster(GENESIS, peers=5, witnesses=4)
     witness, poser = cluster.peers[0], cluster.peers[MEMBER]
-    poser.running._peering.pings.announce(Capability.KNOWS_LEVEL, False, at_once=False)
+    poser.running._peering.pings.announce(StatusFlag.KNOWS_LEVEL, False, at_once=False)
     cluster.run_for(10)
     witness.place([limit("buy"), limit("sell"), *FILLER])
     assert witness.ledger("ONE").first == 0 and witness.upgrade.is_active
@@ -286,7 +286,7 @@ def test_false_claim_of_upgrade_readiness_delays_only_a_few_seals() -> None:
     cluster = LateCluster()
     usual_s = seconds_for_trades(cluster, 10)
     adversary = cluster.peers[3].running
-    adversary._peering.pings.announce(Capability.READY, True, at_once=True)
+    adversary._peering.pings.announce(StatusFlag.READY, True, at_once=True)
     cluster.make_ready([0, 1])
     assert seconds_for_trades(cluster, 30) < 3 * usual_s + 8, "simulated seconds"
     assert not cluster.active

@@ -9,8 +9,8 @@ from support.lies import ORDER, Club
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.overlay.pings import Ping
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 
 pytestmark = pytest.mark.long
 
@@ -95,7 +95,7 @@ def test_demoted_witness_gets_the_next_seal_without_a_comparison():
 def test_busy_witness_leaves_guests_to_gossip_but_no_longer_than_half_a_second():
     club = classroom()
     for guest in range(1, 11):
-        club.lie(guest, Ping, without(Capability.DIRECT_SEALS))
+        club.lie(guest, Ping, without(StatusFlag.DIRECT_SEALS))
         club.withhold(guest, Seals, Compare)
     club.withhold(0, Compare)
     place(club, 1)

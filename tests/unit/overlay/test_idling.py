@@ -7,8 +7,8 @@ import pytest
 from support.repetition import repeated
 
 import gossipbook as gb
-from gossipbook.overlay.capabilities import Capability
 from gossipbook.overlay.flow_control import is_congested
+from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.replica.divergence.cuts import Cuts
 
 pytestmark = pytest.mark.long
@@ -27,7 +27,7 @@ def idle_star(*, peers=3, witnesses=1, seed=1, link=LINK):
     cluster.run_for(3)
     cluster.submit(1, ORDER)
     cluster.run_for(30)
-    assert all(link.has(Capability.IDLE) for peer in cluster.peers for link in peer.running.links)
+    assert all(link.has(StatusFlag.IDLE) for peer in cluster.peers for link in peer.running.links)
     return cluster
 
 
@@ -149,8 +149,8 @@ def test_download_is_accompanied_by_pings():
 def test_changed_flag_is_announced_in_the_next_ping_round():
     cluster = idle_star()
     await_pong(cluster, 1, 0)
-    cluster.peers[1].running._peering.pings.announce(Capability.RELAY, False, at_once=False)
-    assert 0 < seconds_until(cluster, lambda: not link_of(cluster, 0, 1).has(Capability.RELAY)) < 2
+    cluster.peers[1].running._peering.pings.announce(StatusFlag.RELAY, False, at_once=False)
+    assert 0 < seconds_until(cluster, lambda: not link_of(cluster, 0, 1).has(StatusFlag.RELAY)) < 2
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -10,8 +10,8 @@ from support.scenario import cluster_of, limit, trade
 import gossipbook as gb
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Vote
-from gossipbook.overlay.capabilities import Capability, flags_in, mesh_in, ping_token
 from gossipbook.overlay.mesh import mesh_digest
+from gossipbook.overlay.status_flags import StatusFlag, flags_in, mesh_in, ping_token
 from gossipbook.protocol.messages import KINDS, News, Votes
 
 NEAR = gb.Link((0.02, 0.02))
@@ -30,7 +30,7 @@ def sent_bytes(cluster):
 
 
 def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
-    token = ping_token(Capability.LEDGER, (1 << 40) + 7, mesh=0xABCD)
+    token = ping_token(StatusFlag.LEDGER, (1 << 40) + 7, mesh=0xABCD)
     assert token == (1 << 44) + (0xABCD << 28) + 7
     assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
 

@@ -5,9 +5,9 @@ from support.protocol_driver import Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import DropLink, Learn
-from gossipbook.overlay.capabilities import Capability, flags_in
 from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.pings import Ping
+from gossipbook.overlay.status_flags import StatusFlag, flags_in
 
 LOWER, HIGHER = 2, 3  # the numbers of keys that sort before and after the peer's own
 
@@ -52,10 +52,10 @@ def test_dial_from_a_higher_id_replaces_only_an_old_or_stale_link(age_us, is_sil
 
 def test_first_ping_asks_only_inbound_links_beyond_the_limit_to_link_elsewhere():
     peer = Peer(config=GossipConfig(link_limit=1))
-    assert not announces(peer.link(1, 2, b"two", dialled=False), Capability.CROWDED)
-    assert announces(peer.link(2, 3, b"three", dialled=False), Capability.CROWDED)
+    assert not announces(peer.link(1, 2, b"two", dialled=False), StatusFlag.CROWDED)
+    assert announces(peer.link(2, 3, b"three", dialled=False), StatusFlag.CROWDED)
     assert [link.id for link in peer.protocol.links if link.is_excess] == [2]
-    assert not announces(peer.link(3, 4, b"four", dialled=True), Capability.CROWDED)
+    assert not announces(peer.link(3, 4, b"four", dialled=True), StatusFlag.CROWDED)
 
 
 def test_full_peer_gives_other_addresses_to_the_peer_that_it_refuses():
@@ -63,7 +63,7 @@ def test_full_peer_gives_other_addresses_to_the_peer_that_it_refuses():
     peer.link(1, 2, b"two", dialled=True)
     outputs = peer.link(2, 3, b"three", dialled=False)
     assert sent_messages(outputs, Peers, 2) == [Peers(((key(2).peer_id, b"two"),))]
-    assert announces(outputs, Capability.FULL) and dropped(outputs) == [2]
+    assert announces(outputs, StatusFlag.FULL) and dropped(outputs) == [2]
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ import gossipbook as gb
 from gossipbook.framework.component import Context
 from gossipbook.framework.outbox import Outbox
 from gossipbook.gossip.fetching import GetEntries
-from gossipbook.overlay.capabilities import Capability, ping_token
 from gossipbook.overlay.pings import Ping
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.signing import fair_share, throttle
 from gossipbook.signing.throttle import REGAIN_US, THROTTLED, Throttle
 
@@ -194,7 +194,7 @@ def test_bystanders_new_route_becomes_its_usual_one():
 
 
 def with_flag(ping, _):
-    return ping._replace(token=ping.token | ping_token(Capability.SLOW_DOWN, 0))
+    return ping._replace(token=ping.token | ping_token(StatusFlag.SLOW_DOWN, 0))
 
 
 @pytest.mark.long

@@ -18,14 +18,14 @@ TOO_OLD = (
     "it runs gossipbook 0.5 or older, and this release links only to 0.6 or newer. Upgrade that "
     "peer, which keeps its data (docs/operations/upgrades.md)"
 )
-"""The reason for closing a link whose pings lack ``Capability.KNOWS_LEVEL``."""
+"""The reason for closing a link whose pings lack ``StatusFlag.KNOWS_LEVEL``."""
 
 _SHIFT = 44
 _MESH_SHIFT = 28
 
 
 @unique
-class Capability(IntFlag):
+class StatusFlag(IntFlag):
     """The feature and status flags that a peer announces in its pings."""
 
     LEDGER = 1
@@ -99,16 +99,16 @@ class Capability(IntFlag):
 
 
 ALWAYS_SENT = (
-    Capability.LEDGER | Capability.SEEKING | Capability.FAST_SEALS | Capability.KNOWS_LEVEL
+    StatusFlag.LEDGER | StatusFlag.SEEKING | StatusFlag.FAST_SEALS | StatusFlag.KNOWS_LEVEL
 )
 """The flags of every ping. Release 0.6 tests all of them."""
 
 
-def ping_token(capabilities: int, counter: int, *, mesh: int = NO_MESH) -> int:
-    """Return the ``token`` field of a ``Ping``, which packs the capability flags, the digest of the
+def ping_token(flags: int, counter: int, *, mesh: int = NO_MESH) -> int:
+    """Return the ``token`` field of a ``Ping``, which packs the status flags, the digest of the
     witness mesh, and a counter.
     """
-    return int(capabilities) << _SHIFT | mesh << _MESH_SHIFT | counter % (1 << _MESH_SHIFT)
+    return int(flags) << _SHIFT | mesh << _MESH_SHIFT | counter % (1 << _MESH_SHIFT)
 
 
 def mesh_in(token: int) -> int:
@@ -117,5 +117,5 @@ def mesh_in(token: int) -> int:
 
 
 def flags_in(token: int) -> int:
-    """Return the capability flags in a ping's ``token`` field."""
+    """Return the status flags in a ping's ``token`` field."""
     return token >> _SHIFT
