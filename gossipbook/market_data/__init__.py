@@ -14,9 +14,7 @@ Modules, in reading order::
     decimal arithmetic            exact.py
 """
 
-# This function replaces the module of the same name as an attribute.
-from gossipbook.market_data.columns import columns as columns
-from gossipbook.util import lazy_imports as _lazy_imports
+import lazy_loader as _lazy_loader
 
 # Importing the classes here could deadlock with threads that unpickle them.
-__all__ = _lazy_imports.attach_stub(__name__)
+__getattr__, __dir__, __all__ = _lazy_loader.attach_stub(__name__, __file__)

@@ -1,11 +1,11 @@
-# The public names. Type checkers read this list, and so does `util/lazy_imports.py`.
+# The public names. Type checkers read this list, and so does `lazy_loader`.
 
-from gossipbook.market_data.aggregate import Aggregate as Aggregate
-from gossipbook.market_data.columns import columns as columns
-from gossipbook.market_data.depth import Depth as Depth
-from gossipbook.market_data.depth import DepthChange as DepthChange
-from gossipbook.market_data.positions import Position as Position
-from gossipbook.market_data.positions import Positions as Positions
-from gossipbook.market_data.windows import Candle as Candle
-from gossipbook.market_data.windows import Candles as Candles
-from gossipbook.market_data.windows import Windows as Windows
+from .aggregate import Aggregate as Aggregate
+from .columns import columns as columns
+from .depth import Depth as Depth
+from .depth import DepthChange as DepthChange
+from .positions import Position as Position
+from .positions import Positions as Positions
+from .windows import Candle as Candle
+from .windows import Candles as Candles
+from .windows import Windows as Windows

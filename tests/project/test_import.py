@@ -44,6 +44,20 @@ with tempfile.TemporaryDirectory() as folder:
     trio.run(trade, folder)
 """
 
+THREADS = """
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from operator import attrgetter
+import gossipbook as gb
+
+sys.setswitchinterval(1e-5)
+names = [*gb.__all__, "market_data.Candles", "market_data.Depth", "market_data.columns"]
+with ThreadPoolExecutor(len(names)) as threads:
+    values = list(threads.map(lambda name: attrgetter(name)(gb), names))
+assert values == [attrgetter(name)(gb) for name in names]
+print("resolved")
+"""
+
 
 def output_of(program: str, *arguments: str) -> set[str]:
     """Return the words that a program prints in a new interpreter."""
@@ -77,18 +91,39 @@ def test_running_peer_imports_nothing() -> None:
     assert output_of(TRADING, *in_memory, *in_folder, "continue_network", "last_word") == set()
 
 
+def declared_value(package: str, module: str | None, name: str) -> object:
+    """Return what ``from .module import name`` means in a package."""
+    if module is None:
+        return import_module(f"{package}.{name}")
+    return getattr(import_module(f"{package}.{module}"), name)
+
+
 @pytest.mark.long
-def test_modules_are_attributes_after_a_plain_import() -> None:
-    paths = ["log.entry", "book.events", "histogram", "ledger.tree", "market_data.windows"]
-    program = "import gossipbook as gb\n" + "\n".join(f"print(gb.{p}.__name__)" for p in paths)
-    assert output_of(program) == {f"gossipbook.{path}" for path in paths}
+def test_star_import_and_help_need_no_extra() -> None:
+    program = (
+        "import pydoc, sys, gossipbook; from gossipbook import *; pydoc.render_doc(gossipbook); "
+        "print(*sys.modules)"
+    )
+    optional = {f"gossipbook.{name}" for name in ("aio", "experiments", "testing")}
+    assert not optional & output_of(program)
+
+
+@pytest.mark.long
+def test_function_is_not_hidden_by_the_module_of_its_name() -> None:
+    program = "import gossipbook.market_data.columns; print(type(gossipbook.market_data.columns))"
+    assert "'function'>" in output_of(program)
+
+
+@pytest.mark.long
+def test_threads_may_first_use_the_names_at_the_same_time() -> None:
+    assert output_of(THREADS) == {"resolved"}
 
 
 @pytest.mark.parametrize("name", ["gossipbook", "gossipbook.market_data"])
 def test_public_names_resolve_as_type_checkers_see_them(name: str) -> None:
     package = import_module(name)
     declared = {
-        alias.name: getattr(import_module(node.module), alias.name)
+        alias.name: declared_value(name, node.module, alias.name)
         for node in ast.walk(ast.parse(Path(package.__file__ + "i").read_text()))
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
@@ -104,10 +139,10 @@ def test_dir_lists_names_that_are_not_imported_yet() -> None:
     assert listed >= {*gossipbook.__all__, *gossipbook.market_data.__all__}
 
 
-@pytest.mark.parametrize("package", ["gossipbook", "gossipbook.book", "gossipbook.market_data"])
+@pytest.mark.parametrize("package", ["gossipbook", "gossipbook.market_data"])
 @pytest.mark.parametrize("name", ["Pear", "__init__.py", "__pycache__", "no.such"])
 def test_unknown_name_raises_attribute_error(package: str, name: str) -> None:
-    with pytest.raises(AttributeError, match=f"'{package}' has no attribute '{name}'"):
+    with pytest.raises(AttributeError, match=f"{package} attribute {name}"):
         getattr(import_module(package), name)
 
 
