@@ -22,5 +22,5 @@ Modules, in reading order::
                     departure.py
     comparison      divergence.py, forks.py
     with witnesses  witness_targets.py
-    released paths  config.py, events.py, interface.py, outbox.py (re-exports only)
+    public types    interface.py, outbox.py (re-exports only)
 """

@@ -30,13 +30,12 @@ class MarketActivity:
     """The markets that have accepted an order, and those whose terms have rejected one."""
 
     _SUBJECT = "an order"
-    # Defaults, since an old pickle of a timeline lacks these.
-    _funded_markets: frozenset[str] = frozenset()
-    _unfunded_markets: frozenset[str] = frozenset()
 
     def __init__(self, examples: int = 1) -> None:
         self.open_markets: set[str] = set()
         self.closed_markets: set[str] = set()
+        self._funded_markets: set[str] = set()
+        self._unfunded_markets: set[str] = set()
         self._examples_left = examples
 
     @classmethod
@@ -65,11 +64,11 @@ class MarketActivity:
                 self.open_markets.add(market)
             case Accepted() | Carried() | Trade():
                 self.open_markets.add(market)
-                self._funded_markets |= {market}
+                self._funded_markets.add(market)
             case Rejected(reason="market-closed"):
                 self.closed_markets.add(market)
             case Rejected(reason="insufficient-funds"):
-                self._unfunded_markets |= {market}
+                self._unfunded_markets.add(market)
 
     def obstacles(self) -> list[str]:
         """Describe the known reasons why nothing could be traded."""

@@ -25,7 +25,7 @@ current_peer: ContextVar[int | None] = ContextVar("gossipbook.testing peer", def
 """The index of the peer to which the current task belongs."""
 
 
-@dataclass  # without slots, a field that an old pickle lacks has its default
+@dataclass(slots=True)
 class ProgramCounts:
     """What one program's orders have met so far, as its peer saw it.
 
@@ -44,8 +44,6 @@ class ProgramCounts:
 class Timeline:
     """A chronological log of a test, with times relative to its first line."""
 
-    _has_ended = False
-
     def __init__(self) -> None:
         self.counts: dict[int, ProgramCounts] = {}
         """The counts of each program, by peer index."""
@@ -53,6 +51,7 @@ class Timeline:
         self._lines: list[str] = []
         self._notable: list[int] = []  # the numbers of the lines that are not routine
         self._start_s: float | None = None
+        self._has_ended = False
 
     def __str__(self) -> str:
         numbers = range(len(self._lines))

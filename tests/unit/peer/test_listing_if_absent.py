@@ -36,13 +36,10 @@ async def club(witnesses, peers):
             yield cluster
 
 
-def test_condition_is_part_of_the_value_and_old_pickles_have_none():
+def test_condition_is_part_of_the_value():
     listing = jam(1)
     assert pickle.loads(pickle.dumps(listing)) == listing != gb.ListMarket(listing.market)
     assert repr(listing).endswith("max_open_orders=1), if_absent=True)")
-    old = object.__new__(gb.ListMarket)
-    old.__setstate__([listing.market, ()])
-    assert old == gb.ListMarket(listing.market)
     with pytest.raises(gb.UsageError, match="is not a Market"):
         gb.ListMarket("JAM", if_absent=True)
 

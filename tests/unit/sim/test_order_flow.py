@@ -45,8 +45,3 @@ def test_author_without_orders_never_cancels_or_replaces():
     flow = OrderFlow(GENESIS, 5)
     for _ in range(200):
         assert isinstance(flow.next(AUTHORS[0]), gb.LimitOrder | gb.MarketOrder)
-
-
-def test_flow_has_only_the_attributes_that_released_pickles_restore() -> None:
-    flow = OrderFlow(gb.Genesis("shop", [gb.Market("TEA")]), 1)
-    assert vars(flow).keys() == {"_markets", "_symbols", "_random", "_mids_ticks", "_placed"}

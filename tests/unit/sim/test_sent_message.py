@@ -120,17 +120,6 @@ def test_message_keeps_its_fields_and_equality_and_survives_copies() -> None:
     assert author < 0 and seq == 7
 
 
-def test_pickle_of_the_last_release_loads_and_prints() -> None:
-    pickled = bytes.fromhex(
-        "8004954a000000000000008c1b676f73736970626f6f6b2e73696d2e73656e745f6d657373616765948c0b53"
-        "656e744d6573736167659493942981945d94284b004b01473ff000000000000029430281089465622e"
-    )
-    loaded = pickle.loads(pickled)
-    assert loaded == SentMessage(0, 1, 1.0, (), b"\x81\x08")
-    assert pickle.dumps(loaded, protocol=4) == pickled
-    assert (str(loaded)[:17], loaded.entries) == ("1.000 s  0 -> 1  ", ())
-
-
 def test_reading_messages_does_not_change_the_run() -> None:
     (quiet, _), (read, _) = watched(), watched()
     read.on_message(str)

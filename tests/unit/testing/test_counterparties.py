@@ -1,6 +1,5 @@
 """Counterparties trade with programs at the programs' prices, and race their commands."""
 
-import pickle
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
@@ -265,13 +264,6 @@ def test_program_gets_the_whole_trade_if_no_rival_is_possible(obstacle):
     steps = *before, TradeWithProgram(rival_percent=100), RunFor(300)
     peers = run(placing(*orders), *steps, genesis=genesis)
     assert fills(peers[0]) == [(orders[0].side, orders[0].price, 1)] and fills(peers[2]) == []
-
-
-def test_trade_that_an_older_release_has_pickled_has_no_rival():
-    older = (
-        b"\x80\x02cgossipbook.sim.schedule\nTradeWithProgram\nq\x00)\x81q\x01]q\x02(K\x01K\x02K2eb."
-    )
-    assert pickle.loads(older) == TradeWithProgram(1, 2, 50, rival_percent=0)
 
 
 def test_partitioned_counterparty_trades_on_its_stale_book():

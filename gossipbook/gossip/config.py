@@ -1,3 +1,0 @@
-"""The path at which released pickles find ``GossipConfig``."""
-
-from gossipbook.framework.config import GossipConfig as GossipConfig
