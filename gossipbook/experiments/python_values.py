@@ -11,6 +11,9 @@ from gossipbook.errors import UsageError
 from gossipbook.experiments.worlds._settings import ARGUMENTS, is_event
 from gossipbook.util.plain import plain
 
+FANOUT = "gossip.fanout"
+"""The one setting whose default is None. A run with that value simply lacks the setting."""
+
 MOST_RUNS = 1_000_000
 """The limit of a study."""
 
@@ -36,7 +39,7 @@ class Converter:
     def to_toml(self, key: str, value: Any) -> Any:
         """Return a copy of the setting ``key`` that has only tables, lists, numbers and text."""
         value = plain(value)
-        if isinstance(value, str | int | float):
+        if isinstance(value, str | int | float) or (value is None and key == FANOUT):
             return value
         if isinstance(value, Mapping):
             prefix = "" if key in ("", "sweep", "cases", "panels", "small") else f"{key}."

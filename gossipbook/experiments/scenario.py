@@ -19,7 +19,7 @@ from typing import Any
 
 from gossipbook.errors import UsageError
 from gossipbook.experiments.measures import is_range
-from gossipbook.experiments.python_values import MOST_RUNS, Converter, takes_function
+from gossipbook.experiments.python_values import FANOUT, MOST_RUNS, Converter, takes_function
 from gossipbook.experiments.worlds import module_of
 from gossipbook.experiments.worlds._settings import PARAMS, SWITCHES
 from gossipbook.util.toml import read_table
@@ -91,6 +91,8 @@ class Scenario:
         )
         distinct: dict[str, Settings] = {}
         for settings in combinations:
+            if settings.get(FANOUT) is None:
+                settings.pop(FANOUT, None)
             switches = {
                 name: bool(settings[name]) for name in SWITCHES if settings.get(name) in (0, 1)
             }

@@ -103,7 +103,7 @@ def test_busy_witness_leaves_guests_to_gossip_but_no_longer_than_half_a_second()
     place(club, 1)
     messages = recorded(club)
     place(club, 1)
-    assert Counter(message.kind for message in messages)["Seals"] == 1 + club.config.fanout
+    assert Counter(message.kind for message in messages)["Seals"] == 1 + 5
     assert place(club, 1, seen_by=range(11)) < 0.55
 
 

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from dataclasses import asdict
 from math import inf
 from pathlib import Path
 
@@ -236,6 +237,27 @@ def test_measures_may_be_named_like_the_settings_of_programs():
     assert [(row["genesis"], row["params.size"]) for row in found.rows] == [(2, 1), (2, 2), (2, 3)]
     assert [line["median"] for line in found.summary("params.size")] == [2]
     assert not any(name.startswith("run.") for name in found.rows[0])
+
+
+def test_saved_default_settings_give_the_runs_of_the_defaults():
+    saved = asdict(gb.GossipConfig())
+    lines = [f"gossip.{name} = {json.dumps(value)}" for name, value in saved.items()]
+    lines.remove("gossip.fanout = null")  # TOML has no null
+    Path("saved.toml").write_text("\n".join(["peers = 12", "seeds = 1", "follow = 1", *lines]))
+    studies = [
+        run(peers=12, follow=1),
+        run(peers=12, follow=1, gossip=saved),
+        experiments.run("saved.toml", results="results"),
+    ]
+    assert len({(study.rows[0]["trace"], study.rows[0]["fanout"]) for study in studies}) == 1
+
+
+def test_sweep_compares_a_set_fanout_with_the_default():
+    found = run(peers=12, follow=1, sweep={"gossip.fanout": [None, 5]})
+    default, five = found.rows
+    assert default["fanout"] > five["fanout"] == 5 and default["trace"] != five["trace"]
+    assert len(found.summary("all_s")) == 2 and str(found)
+    assert found.figure(x="gossip.fanout", y="all_s").axes
 
 
 def test_own_push_warns_of_the_fanout_and_has_no_measures_of_it(capsys):

@@ -1,9 +1,12 @@
-"""Validation of `GossipConfig`: invalid settings are rejected, and the minimum values work."""
+"""`GossipConfig` rejects invalid settings, works with the minimum values, and can be saved."""
 
-from dataclasses import fields, replace
+import json
+import pickle
+from dataclasses import asdict, dataclass, fields, replace
 from fractions import Fraction
 from typing import Any
 
+import msgspec
 import pytest
 
 import gossipbook as gb
@@ -12,11 +15,11 @@ import gossipbook as gb
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"fanout": -1}, "fanout=-1; give a whole number, 0 or more"),
+        ({"fanout": -1}, "fanout=-1; give a whole number, 0 or more, or leave it out"),
         ({"fanout": "5"}, "fanout='5'; give a whole number"),
         ({"fanout": 2.5}, "fanout=2.5; give a whole number"),
         ({"fanout": True}, "fanout=True; give a whole number"),
-        ({"fanout": None}, "fanout=None; give a whole number"),
+        ({"link_target": None}, "link_target=None; give a whole number"),
         ({"fanout": float("inf")}, "fanout=inf; give a whole number"),
         ({"frame_gap_us": -0.6}, "frame_gap_us=-0.6; give microseconds, 0 or more"),
         ({"pull_us": float("nan")}, "pull_us=nan; give microseconds"),
@@ -67,3 +70,47 @@ def test_cluster_converges_with_minimum_settings() -> None:
         order = gb.LimitOrder("ONE", "buy", price=1 + number, quantity=1)
         cluster.submit(number % 3, order)
     cluster.run_until_converged(60)
+
+
+# ---------------------------------------------------------------- saved settings
+
+
+def trace_of(config):
+    """Return the hash of a run whose peers have more links than a fan-out of 5 serves."""
+    genesis = gb.Genesis("shop", [gb.Market("TEA")])
+    cluster = gb.sim.Cluster(genesis, peers=12, seed=1, config=config)
+    cluster.run_for(2)
+    for index in range(3):
+        cluster.submit(index, gb.LimitOrder("TEA", "buy", price=50, quantity=1))
+        cluster.run_for(0.2)
+    return cluster.trace_hash
+
+
+@dataclass(frozen=True)
+class Subclass(gb.GossipConfig):
+    pass
+
+
+RELOADS = {
+    "JSON": lambda config: gb.GossipConfig(**json.loads(json.dumps(asdict(config)))),
+    "msgspec": lambda config: msgspec.convert(msgspec.to_builtins(config), gb.GossipConfig),
+    "TOML": lambda config: msgspec.toml.decode("ping_us = 1_000_000", type=gb.GossipConfig),
+    "pickle": lambda config: pickle.loads(pickle.dumps(config)),
+    "repr": lambda config: eval(repr(config), vars(gb)),
+    "subclass": lambda config: Subclass(),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("reload", RELOADS.values(), ids=RELOADS)
+def test_reloaded_default_settings_give_the_same_run(reload):
+    original = gb.GossipConfig()
+    loaded = reload(original)
+    assert asdict(loaded) == asdict(original)
+    assert trace_of(loaded) == trace_of(original)
+
+
+@pytest.mark.long
+def test_set_fanout_gives_unequal_settings_and_another_run():
+    assert gb.GossipConfig(fanout=5) != gb.GossipConfig()
+    assert trace_of(gb.GossipConfig(fanout=5)) != trace_of(gb.GossipConfig())

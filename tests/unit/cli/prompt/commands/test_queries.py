@@ -46,5 +46,5 @@ async def test_trades_command_shows_times_and_order_names() -> None:
             "1970-01-01 01:01:01   49.5       2.0  #3     buys from  #1",
         ]
         (fields,) = answer.fields["trades"]
-        assert fields["time"] == fields["at"] == "1970-01-01T01:01:01.500+00:00"
+        assert fields["time"] == "1970-01-01T01:01:01.500+00:00"
         assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
