@@ -64,7 +64,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
     assert Formats(
         genesis.RULES,
         max(LINK_VERSIONS),
-        schema.LEVEL_2_VERSION,
+        schema.SCHEMA_VERSION,
         tape.MAGIC.decode().split()[-1],
         genesis.file.FILE_HEADS[-1].split()[-1],
         identity._KEY_FILE_HEAD.split()[-1],

@@ -22,7 +22,7 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -135,8 +135,6 @@ class OpenSqliteStore:
         self._written_checkpoint: Checkpoint | None = None  # of the latest write, if any
         self._is_durable = True  # whether all readable data is on disk
         self._continuation_losses: Losses | None = None  # which ``open_peer`` reports
-        self.before_write: Callable[[], Awaitable[None]] | None = None
-        """A function that may delay each write, or raise WriteRolledBack."""
         self.stored = StoredState()
         self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
 
@@ -248,8 +246,6 @@ class OpenSqliteStore:
 
     async def write(self, write: Write) -> None:
         """Persist the write durably. Raises WriteRolledBack or WriteUndecided."""
-        if self.before_write is not None:
-            await self.before_write()
         if references_blocks(write.checkpoint):
             # After state sync, create the file so that the next start does not report it missing.
             with suppress(StoreError):

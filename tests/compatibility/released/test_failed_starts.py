@@ -1,4 +1,4 @@
-"""A start that fails, and the commands that only read, leave a store of 0.3 in its format."""
+"""A start that fails, and the commands that only read, do not damage a store of 0.3."""
 
 import asyncio
 import socket
@@ -58,7 +58,7 @@ def after_replay(monkeypatch, action):
 def test_successful_start_converts_the_store(released):
     assert format_of(released.store) == 6
     start(released.opening)
-    assert format_of(released.store) == 7
+    assert format_of(released.store) == 8
 
 
 def test_reading_commands_keep_the_format(released, tmp_path):
@@ -84,19 +84,22 @@ def test_refused_start_keeps_the_file(released, taken_port, mistake):
     assert released.store.read_bytes() == before
 
 
-def test_repair_before_a_refused_start_keeps_the_format(released, taken_port):
+def test_repair_before_a_refused_start_keeps_a_copy(released, taken_port):
     tamper(released.store, "UPDATE entries SET checksum = x'00'")
     with pytest.raises(gb.UsageError, match="another program listens"):
         start(released.opening, transport=taken_port)
-    assert [*released.store.parent.glob("*.damaged-1")] and format_of(released.store) == 6
+    (copy,) = released.store.parent.glob("*.damaged-1")
+    assert (format_of(copy), format_of(released.store)) == (6, 8)
 
 
-def test_move_to_the_next_network_before_a_refused_start_keeps_the_format(tmp_path, taken_port):
+def test_move_to_the_next_network_before_a_refused_start_keeps_a_copy(tmp_path, taken_port):
     store = unpack(RELEASE / "ends-at-listing/bob.db.gz", tmp_path)
     genesis = gb.Genesis.load(RELEASE / "exchange.network")
     with pytest.raises(gb.UsageError, match="another program listens"):
         start(gb.open_peer, genesis, KEYS["bob"], store=store, transport=taken_port)
-    assert [*tmp_path.glob("*.until-*")] and format_of(store) == 6
+    (copy,) = tmp_path.glob("*.until-*")
+    assert (format_of(copy), format_of(store)) == (6, 8)
+    start(gb.open_peer, genesis, KEYS["bob"], store=store)
 
 
 def test_start_whose_deadline_passes_keeps_the_format(released, monkeypatch):

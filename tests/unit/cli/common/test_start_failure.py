@@ -10,12 +10,10 @@ import socket
 import sqlite3
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, closing, nullcontext, suppress
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
-import trio
-import trio.testing
 from click.testing import CliRunner, Result
 from support.loopback import loopback_only
 from support.trio_peers import keypair
@@ -24,6 +22,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.pipe import Pipe
 from gossipbook.services import lan, systemd
+from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite import database, files
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs flock and Unix sockets")
@@ -114,36 +113,23 @@ def test_unavailable_multicast_fails_startup_without_notifying_systemd(
     assert notified == []
 
 
-@pytest.mark.parametrize("fails", [True, False])
-def test_store_keeps_its_format_unless_every_service_starts(
-    start: Start, fails: bool, monkeypatch: pytest.MonkeyPatch
+def test_order_that_is_accepted_before_a_service_fails_is_stored(
+    start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     @asynccontextmanager
     async def serve(peer: gb.Peer, *_: object, **options: object) -> AsyncIterator[str]:
         """Accept an order at once, as from a client that was waiting for the port."""
+        await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        yield "link"
 
-        async def submit() -> None:
-            with suppress(gb.WriteRolledBack):
-                await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    def notify(peer: gb.Peer) -> None:
+        raise gb.UsageError("the last service fails")
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(submit)
-            await trio.testing.wait_all_tasks_blocked()
-            yield "link"
-
-    def notify(peer: gb.Peer) -> nullcontext[None]:
-        if fails:
-            raise gb.UsageError("the last service fails")
-        return nullcontext()
-
-    assert start().exit_code == 0
-    with closing(sqlite3.connect("me.db")) as connection:
-        connection.execute("PRAGMA user_version = 6")
     monkeypatch.setattr("gossipbook.services.web.serve", serve)
     monkeypatch.setattr(systemd, "notify", notify)
-    assert start("--web", "127.0.0.1:0").exit_code == (2 if fails else 0)
-    with closing(sqlite3.connect("me.db")) as connection:
-        assert connection.execute("PRAGMA user_version").fetchone() == (6 if fails else 7,)
+    assert_fails(start("--web", "127.0.0.1:0"), 2, "the last service fails")
+    stored = read_store(Path("me.db")).loaded
+    assert (len(stored.entries), stored.damage) == (1, [])
 
 
 @pytest.mark.long

@@ -139,7 +139,7 @@ def test_rows_match_documented_format(path: Path, full: Contents) -> None:
             (CONSENSUS_WRITE.asides[0].id, 1)
         ]
     header = path.read_bytes()[:100]
-    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 7])
+    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 8])
 
 
 def test_loading_intact_file_changes_nothing(path: Path, full: Contents) -> None:
@@ -540,7 +540,7 @@ FULL = sqlite3.OperationalError("database or disk is full")
         ("files.shutil.copyfileobj", NO_SPACE),
         ("files.sync_folder", NO_SPACE),
         ("database.LogFile._create", FULL),
-        ("database.LogFile._append", FULL),
+        ("database.LogFile.append", FULL),
         ("files.os.replace", NO_SPACE),
     ],
 )
