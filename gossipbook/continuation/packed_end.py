@@ -27,20 +27,20 @@ from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.sealed import CheckpointInterval
 from gossipbook.replica.trade_sums import NOTHING, add_totals
-from gossipbook.util.progress import tracked
+from gossipbook.util.progress import Progress, tracked
 
 SPARE_CALLS = 4_096
 """The number of calls by which the index may outgrow twice what its last pruning has left."""
 
 
-def seal_packed(seal: Seal, replica: Replica) -> bool:
+def seal_packed(seal: Seal, replica: Replica, progress: Progress | None) -> bool:
     """Take a replica that packs to the checkpoint after its first ``seal``, which must be undated,
     and cover exactly its applied entries. Return False, and change nothing, if the history is too
     short for a checkpoint.
     """
     if not _is_checkpoint_due_after(seal, replica):
         return False
-    checkpoint = _checkpoint_after(seal, replica)
+    checkpoint = _checkpoint_after(seal, replica, progress)
     markets = packed_markets(replica, is_sealed=True)
     replica.pruned_history.advance(seal.number, markets, replica.genesis)
     replica.stop_packing(checkpoint)
@@ -53,7 +53,7 @@ def _is_checkpoint_due_after(seal: Seal, replica: Replica) -> bool:
     return CheckpointInterval(every).add(islice(counts, every))  # each counts at least as one
 
 
-def _checkpoint_after(seal: Seal, replica: Replica) -> Checkpoint:
+def _checkpoint_after(seal: Seal, replica: Replica, progress: Progress | None) -> Checkpoint:
     genesis, (first,) = replica.genesis, replica.checkpoints
     state = replace(
         first.state(genesis),
@@ -64,13 +64,13 @@ def _checkpoint_after(seal: Seal, replica: Replica) -> Checkpoint:
             LogSnapshot(author, replica.logs[author].begin_at(length), False)
             for author, length, _ in seal.logs
         ),
-        calls=tuple(_retained_calls(seal, replica)),
+        calls=tuple(_retained_calls(seal, replica, progress)),
     )
     books = [replica.market(market.symbol).engine.snapshot() for market in genesis.markets]
     return Checkpoint(seal.number, (), (state.encode(), *books), ())
 
 
-def _retained_calls(seal: Seal, replica: Replica) -> SealedCalls:
+def _retained_calls(seal: Seal, replica: Replica, progress: Progress | None) -> SealedCalls:
     """Return the calls that the checkpoint retains. Pruning on the way drops none of them, since it
     uses the final books.
     """
@@ -78,7 +78,8 @@ def _retained_calls(seal: Seal, replica: Replica) -> SealedCalls:
     resting = {key for engine in engines for key in engine.resting_keys()}
     entries = _covered(seal, replica)
     calls, limit = SealedCalls(()), SPARE_CALLS
-    for entry in tracked(entries, "sealing the history", sum(log.length for log in seal.logs)):
+    total = sum(log.length for log in seal.logs)
+    for entry in tracked(progress, entries, "sealing the history", total):
         if replica.command_count(entry) and entry.client_ids:
             calls.add(calls_in(entry))
         if len(calls) > limit:

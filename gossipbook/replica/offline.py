@@ -12,16 +12,22 @@ from gossipbook.log.entry import Entry
 from gossipbook.log.pages import PagedEntries
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import PagedState, StoredState, restored
-from gossipbook.util.progress import stage
+from gossipbook.util.progress import Progress, stage
 
 
 def replayed(
-    genesis: Genesis, stored: StoredState, *, local_ms: int, owner: PeerId, packs: bool
+    genesis: Genesis,
+    stored: StoredState,
+    *,
+    local_ms: int,
+    owner: PeerId,
+    packs: bool,
+    progress: Progress | None = None,
 ) -> Replica:
     """Rebuild the replica, and apply all entries that are due at ``local_ms``. ``packs`` is as for
     ``Replica``. The content stays as it is.
     """
-    with stage("replaying the orders"):
+    with stage(progress, "replaying the orders"):
         if isinstance(stored, PagedState) and not packs:
             stored = _unpacked(genesis, stored)
         replica = restored(genesis, stored, local_ms=local_ms, owner=owner, packs=packs)

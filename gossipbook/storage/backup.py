@@ -23,6 +23,7 @@ from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.snapshot import copy_database
 from gossipbook.storage.sqlite.store import references_blocks
 from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.progress import Progress
 
 
 class CorruptStore(StoreError):
@@ -33,7 +34,7 @@ class CorruptStore(StoreError):
 
 
 @contextmanager
-def back_up(store: Path, folder: Path) -> Iterator[Path]:
+def back_up(store: Path, folder: Path, *, progress: Progress | None = None) -> Iterator[Path]:
     """Copy the store, and yield the copy's path for further checks. If the block succeeds, the
     backup becomes ``folder``, readable only by this user. Raises StoreError. An error leaves
     nothing behind.
@@ -48,7 +49,7 @@ def back_up(store: Path, folder: Path) -> Iterator[Path]:
             copy = unfinished.absolute() / original.name
             copy_database(original, copy)
             _copy_ledger(original, copy)
-            _verify_and_mark(original, copy)
+            _verify_and_mark(original, copy, progress)
             _copy_companions(store, original, copy)
             yield copy
             _protect_and_sync(unfinished)
@@ -61,8 +62,8 @@ def back_up(store: Path, folder: Path) -> Iterator[Path]:
         raise StoreError(f"{store} cannot be copied to {folder}: {explain(error)}") from error
 
 
-def _verify_and_mark(store: Path, copy: Path) -> None:
-    with open_copy(copy, store) as (file, _):
+def _verify_and_mark(store: Path, copy: Path, progress: Progress | None) -> None:
+    with open_copy(copy, store, progress=progress) as (file, _):
         stored = file.read(packs=True)
         if not stored.damage:
             file.turn_into_backup(stored)

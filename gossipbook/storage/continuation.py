@@ -33,6 +33,7 @@ from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import sync_descriptor, sync_folder
 from gossipbook.util.plain import plain_arguments
+from gossipbook.util.progress import Progress
 from gossipbook.util.visible_warnings import print_if_unconfigured
 
 log = logging.getLogger("gossipbook.storage")
@@ -69,6 +70,7 @@ def continue_network(
     words: Iterable[str] = (),
     *,
     accept_loss: bool = False,
+    progress: Progress | None = None,
 ) -> Genesis:
     """Create the network that continues from the final state in ``store``, and write its network
     file.
@@ -81,6 +83,9 @@ def continue_network(
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
+    - ``progress(name, total)``: called for each long stage, with its number of items or None. It
+      returns a context manager that lasts as long as the stage, and yields a function that takes
+      the number of items done.
 
     The members' names and key successions carry over. In a network without witnesses, no trade,
     position or resting order changes. With witnesses, the tentative orders are sealed as after any
@@ -94,21 +99,28 @@ def continue_network(
     after a crash, creates the same network.
     """
     last_words = [LastWord.parse(word) for word in words]
-    with _opened(store) as (file, stored, genesis):
+    with _opened(store, progress=progress) as (file, stored, genesis):
         if _is_already_continued(genesis, stored, terms, last_words):
             following = None
             next_genesis = genesis if terms is None else genesis.named_like(terms)
-            roster = replica_of(genesis, stored, file.peer_id).roster
+            roster = replica_of(genesis, stored, file.peer_id, progress=progress).roster
         else:
             following = continue_store(
-                genesis, stored, file.peer_id, terms, last_words, accept_loss=accept_loss
+                genesis,
+                stored,
+                file.peer_id,
+                terms,
+                last_words,
+                accept_loss=accept_loss,
+                progress=progress,
             )
             next_genesis, roster = following.genesis, Roster()
             roster.restore(next_genesis._roster)
         next_genesis = with_names(next_genesis, roster, load_member_names(file.path))
         temporary = _write_temporary(next_genesis, Path(network_file))
         if following is not None:
-            file.append(Write(votes_from=_after_last_word(genesis, stored, file.peer_id)))
+            votes_from = _after_last_word(genesis, stored, file.peer_id, progress)
+            file.append(Write(votes_from=votes_from))
             with closing(LedgerFile(ledger_path(file.path))) as ledger:
                 ledger.put(following.blocks)
             file.go_on(following.genesis, following.write, is_founder=True)
@@ -121,7 +133,9 @@ def continue_network(
     return next_genesis
 
 
-def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> int:
+def _after_last_word(
+    genesis: Genesis, stored: StoredState, owner: PeerId, progress: Progress | None
+) -> int:
     """Return the ``votes_from`` value that marks the store's peer as retired from voting.
 
     If the peer has lost its votes, the value also records that loss. A retry after a crash then
@@ -130,7 +144,7 @@ def _after_last_word(genesis: Genesis, stored: StoredState, owner: PeerId) -> in
     if not genesis.witnesses:
         return LAST_WORD_SIGNED_VOTES_LOST  # without another replay of the whole history
     try:
-        last_word_in(genesis, stored, owner)
+        last_word_in(genesis, stored, owner, progress=progress)
     except UsageError:
         return LAST_WORD_SIGNED_VOTES_LOST
     return LAST_WORD_SIGNED
@@ -174,7 +188,9 @@ def _write_temporary(genesis: Genesis, path: Path) -> Path:
 
 
 @contextmanager
-def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredState, Genesis]]:
+def _opened(
+    store: str | os.PathLike[str], *, progress: Progress | None = None
+) -> Iterator[tuple[LogFile, StoredState, Genesis]]:
     """Open an intact store that no peer is using. Disk errors are raised as StoreError."""
     path = absolute(Path(store))
     if not path.is_file():
@@ -185,7 +201,7 @@ def _opened(store: str | os.PathLike[str]) -> Iterator[tuple[LogFile, StoredStat
     finally:
         unlock(lock_file)
     try:
-        with closing(LogFile(path, genesis, peer_id)) as file:
+        with closing(LogFile(path, genesis, peer_id, progress=progress)) as file:
             # Repairing here would let a second attempt run on what is left of the store.
             if damage := file.read(packs=True).damage:
                 raise UsageError(

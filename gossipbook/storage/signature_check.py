@@ -9,7 +9,7 @@ from gossipbook.replica.chain_gaps import is_placeholder
 from gossipbook.replica.checkpoint import CheckpointCertificate, proven, unsigned_certificate
 from gossipbook.replica.offline import stored_count, stored_entries
 from gossipbook.storage.offline_peer import StoredPeer
-from gossipbook.util.progress import tracked
+from gossipbook.util.progress import Progress, tracked
 
 
 class StoreFindings(NamedTuple):
@@ -22,14 +22,14 @@ class StoreFindings(NamedTuple):
     """
 
 
-def check_signatures(peer: StoredPeer) -> StoreFindings:
+def check_signatures(peer: StoredPeer, *, progress: Progress | None = None) -> StoreFindings:
     """Verify all signatures in the store. The result lists the invalid ones, and the corruption
     that was found when the store was loaded.
     """
     unsigned, on_trust = _check_checkpoints(peer)
-    problems = [*peer.loaded.damage, *_bad_signatures(peer), *unsigned]
+    problems = [*peer.loaded.damage, *_bad_signatures(peer, progress), *unsigned]
     for part in peer.before_gaps:
-        found = _bad_signatures(part)
+        found = _bad_signatures(part, progress)
         problems += [problem for problem in found if problem not in problems]
     return StoreFindings(problems, on_trust)
 
@@ -39,11 +39,12 @@ def is_complete(peer: StoredPeer) -> bool:
     return peer.replica.checkpoints[0].number == peer.genesis.first_seal
 
 
-def _bad_signatures(peer: StoredPeer) -> list[str]:
+def _bad_signatures(peer: StoredPeer, progress: Progress | None) -> list[str]:
     entries = stored_entries(peer.genesis, peer.loaded)
+    total = stored_count(peer.loaded)
     problems = [
         f"log of {short(entry.author)}: entry {entry.seq}: bad signature"
-        for entry in tracked(entries, "verifying signatures", stored_count(peer.loaded))
+        for entry in tracked(progress, entries, "verifying signatures", total)
         if not signature_is_valid(entry.author, entry.id, entry.signature)
     ]
     for proof in peer.loaded.proofs:

@@ -12,6 +12,7 @@ from gossipbook.cli.common.terms import describe_changes, describe_markets
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.storage.continuation import continue_network, last_word
 from gossipbook.storage.offline_peer import open_ledger
+from gossipbook.util.progress import Progress
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
@@ -56,7 +57,6 @@ def print_last_word(store: str, key: str) -> None:
     is_flag=True,
     help="Continue with too few --word lines; final trades may be lost.",
 )
-@showing_stages()
 def continue_with(
     store: str, terms: str | None, words: tuple[str, ...], output: str | None, accept_loss: bool
 ) -> None:
@@ -74,9 +74,12 @@ def continue_with(
         new = gb.Genesis.load(terms)
     path = path if output is None else Path(output)
     changes = list[str]()
-    if new is not None:
-        new, changes = keep_omitted_terms(new, store)
-    network = continue_network(store, path, new, words, accept_loss=accept_loss)
+    with showing_stages() as progress:
+        if new is not None:
+            new, changes = keep_omitted_terms(new, store, progress=progress)
+        network = continue_network(
+            store, path, new, words, accept_loss=accept_loss, progress=progress
+        )
     end = network.continues
     assert end is not None, "a continued network must refer to its predecessor"
     click.echo(f"{network.name!r} continues from seal {end.number}", err=True)
@@ -92,13 +95,15 @@ def continue_with(
     )
 
 
-def keep_omitted_terms(new: gb.Genesis, store: str) -> tuple[gb.Genesis, list[str]]:
+def keep_omitted_terms(
+    new: gb.Genesis, store: str, *, progress: Progress | None = None
+) -> tuple[gb.Genesis, list[str]]:
     """Complete ``new`` with the funds and trading hours of the network in ``store``.
 
     Only values that ``new`` omits are copied. Returns the completed network and a description of
     each change. Raises UsageError and StoreError.
     """
-    with open_ledger(store) as stored:
+    with open_ledger(store, progress=progress) as stored:
         present = stored.peer.genesis
     markets = [gb.ListMarket(market).applied_to(present) for market in new.markets]
     changes = [

@@ -28,7 +28,7 @@ from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
-from gossipbook.util.progress import tracked
+from gossipbook.util.progress import Progress, tracked
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
 
@@ -46,10 +46,10 @@ def audit(store: str, as_json: bool) -> None:
     Exits with 1, listing each problem, if the store is corrupt or archived entries cannot be
     verified. The store is not modified. It may be read-only, and its peer may be running.
     """
-    with showing_stages():
-        with open_whole_store(store) as (peer, stored_ledger):
+    with showing_stages() as progress:
+        with open_whole_store(store, progress=progress) as (peer, stored_ledger):
             ledger = check_blocks(stored_ledger)
-        in_store, on_trust = check_signatures(peer)
+        in_store, on_trust = check_signatures(peer, progress=progress)
     problems = [*in_store, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **contents_fields(peer)}
     report["begins_with"] = beginning_fields(
@@ -103,8 +103,8 @@ def backup(store: str, folder: Path) -> None:
     Exits with 1, and makes no backup, if the store or its ledger is corrupt.
     """
     try:
-        with showing_stages(), back_up(Path(store), folder) as copy:
-            with open_ledger(copy) as stored_ledger:
+        with showing_stages() as progress, back_up(Path(store), folder, progress=progress) as copy:
+            with open_ledger(copy, progress=progress) as stored_ledger:
                 ledger = check_blocks(stored_ledger)
             if ledger.problems:
                 print_lines(Line(f"DAMAGED: {problem}") for problem in ledger.problems)
@@ -120,7 +120,6 @@ def backup(store: str, folder: Path) -> None:
 @click.command()
 @click.argument("store", type=STORE)
 @click.option("--output", type=click.Path(dir_okay=False), help="Default: STORE.tape.")
-@showing_stages()
 def record(store: str, output: str | None) -> None:
     """Export a STORE as a tape: the genesis, and every entry in merge order.
 
@@ -131,7 +130,8 @@ def record(store: str, output: str | None) -> None:
     """
     output = output or f"{store}.tape"
     _require_new(output)
-    peer = read_store(store, packs=True)
+    progress = click.get_current_context().with_resource(showing_stages())
+    peer = read_store(store, packs=True, progress=progress)
     if peer.loaded.damage != peer.archive_damage:
         raise gb.StoreError(
             f"{store} is corrupt ({peer.loaded.damage[0]}); run `gossipbook audit` for details, "
@@ -141,7 +141,7 @@ def record(store: str, output: str | None) -> None:
     for name in tapes:
         _require_new(name)
     for name, part in (tapes | {output: peer}).items():
-        _record(part, name)
+        _record(part, name, progress)
     for damage in peer.archive_damage:
         click.echo(f"DAMAGED: {damage}", err=True)
     for line in describe_coverage(peer, store, output):
@@ -155,9 +155,11 @@ def _require_new(output: str) -> None:
         raise gb.StoreError(f"{output} exists; choose another file with --output")
 
 
-def _record(peer: StoredPeer, output: str) -> None:
+def _record(peer: StoredPeer, output: str, progress: Progress) -> None:
     held = inspection.held_back_entries(peer)
-    merged = tracked(inspection.merged_entries(peer), "writing the tape", peer.entry_count)
+    merged = tracked(
+        progress, inspection.merged_entries(peer), "writing the tape", peer.entry_count
+    )
     entries = (entry for entry in merged if entry.id not in held)
     seals, first = peer.final_seals, inspection.first_checkpoint(peer)
     unfinished = f"{output}.unfinished"

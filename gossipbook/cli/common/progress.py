@@ -7,18 +7,18 @@ from functools import partial
 from typing import TypeVar
 
 from rich.console import Console
-from rich.progress import Progress
+from rich.progress import Progress as Bar
 
-from gossipbook.util.progress import Report, displayed_by
+from gossipbook.util.progress import Progress, Report
 from gossipbook.util.terminal import unescaped
 
 Item = TypeVar("Item")
 
 
-def progress_bar() -> Progress:
+def progress_bar() -> Bar:
     """Return a progress bar on stderr. Other output appears above it."""
     is_shown = sys.stderr.isatty()
-    return Progress(
+    return Bar(
         # Before version 15, rich ends a bar on any other console with an empty line.
         console=Console(file=unescaped(sys.stderr), force_interactive=None if is_shown else True),
         transient=True,
@@ -33,10 +33,10 @@ def progress(items: Iterable[Item], what: str) -> Iterator[Item]:
 
 
 @contextmanager
-def showing_stages() -> Iterator[None]:
-    """Show a bar during each stage of the work in this block (``util/progress.py``)."""
-    with ExitStack() as bars, displayed_by(partial(_stage_bar, bars)):
-        yield
+def showing_stages() -> Iterator[Progress]:
+    """Yield a callback that shows a bar for each stage of the work in this block."""
+    with ExitStack() as bars:
+        yield partial(_stage_bar, bars)
 
 
 @contextmanager

@@ -13,7 +13,7 @@ import gossipbook as gb
 from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.schema import checksum_of
-from gossipbook.util.progress import Report, displayed_by
+from gossipbook.util.progress import Report
 
 GENESIS = gb.Genesis("audited", [gb.Market("ONE")])
 
@@ -45,9 +45,12 @@ def test_progress_is_reported_against_the_number_of_entries(store: Path) -> None
         totals[name] = total
         return nullcontext(lambda _: None)
 
-    with displayed_by(display):
-        check_signatures(read_store(store))
-    assert totals["verifying signatures"] == 3
+    check_signatures(read_store(store, progress=display), progress=display)
+    assert totals == {
+        "reading the store": 3,
+        "replaying the orders": None,
+        "verifying signatures": 3,
+    }
 
 
 def test_invalid_signature_is_reported_with_author_and_sequence_number(store: Path) -> None:

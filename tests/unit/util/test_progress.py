@@ -1,11 +1,11 @@
-"""Stages of long work reach the display of their context, and only that."""
+"""Stages of long work reach their callback."""
 
 from contextlib import contextmanager
 
-from gossipbook.util.progress import displayed_by, stage, tracked
+from gossipbook.util.progress import stage, tracked
 
 
-def test_display_receives_the_stages_of_its_block():
+def test_callback_receives_each_stage_with_its_counts():
     shown = []
 
     @contextmanager
@@ -15,9 +15,8 @@ def test_display_receives_the_stages_of_its_block():
         shown.append("end")
 
     items = range(2_500)
-    with displayed_by(display):
-        assert [*tracked(items, "counting", 2_500)] == [*items]
-        with stage("waiting"):
-            pass
-    assert tracked(items, "unseen", 2_500) is items
+    assert [*tracked(display, items, "counting", 2_500)] == [*items]
+    with stage(display, "waiting"):
+        pass
+    assert tracked(None, items, "unseen", 2_500) is items
     assert shown == [("counting", 2_500), 0, 1_024, 2_048, "end", ("waiting", None), "end"]
