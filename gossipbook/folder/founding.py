@@ -3,12 +3,12 @@
 from functools import partial
 
 from gossipbook.errors import UsageError
-from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
+from gossipbook.folder.member_folder import MemberFolder, in_thread
 from gossipbook.folder.watermark import mark_new
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.peer.opening import open_peer
-from gossipbook.util.disk import sync_folder
+from gossipbook.util.disk import sync_folder, write_file
 
 TICK_SIZE, LOT_SIZE = "0.01", "1"
 MAX_OPEN_ORDERS = 10_000  # ample for a market maker, yet it stops a runaway bot
@@ -47,7 +47,7 @@ def _create_files(
             if not folder.founding.exists():
                 raise UsageError(folder.describe_missing_network())
             genesis = new_genesis({folder.member_name(name): keypair.peer_id})
-            write_atomically(folder.network, genesis._file_text())
+            write_file(folder.network, genesis._file_text(), replace=True)
         return Genesis.load(folder.network).origin, keypair
 
 

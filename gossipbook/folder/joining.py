@@ -12,7 +12,7 @@ from dataclasses import replace
 import trio
 
 from gossipbook.errors import ConnectionLost, NotAMember, RemoteError, Unreachable, UsageError
-from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
+from gossipbook.folder.member_folder import MemberFolder, in_thread
 from gossipbook.folder.resuming import Member
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair
@@ -22,7 +22,7 @@ from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.signing.first_state import FolderEvidence, FolderState, Start
 from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome
-from gossipbook.util.disk import sync_folder
+from gossipbook.util.disk import write_file, writing
 from gossipbook.util.terminal import escape_controls
 
 ATTEMPTS = 6
@@ -166,15 +166,14 @@ def _save_checkpoint(folder: MemberFolder, welcome: Welcome) -> None:
     if welcome.checkpoint:
         parse_checkpoint(welcome.checkpoint)  # raises UsageError
         with folder.explaining_errors():
-            write_atomically(folder.checkpoint, f"{welcome.checkpoint}\n")
+            write_file(folder.checkpoint, f"{welcome.checkpoint}\n", replace=True)
 
 
 def _save_network(folder: MemberFolder, welcome: Welcome) -> None:
-    received = folder.path / "received.network"
-    write_atomically(received, welcome.network_file)
-    Genesis.load(received)  # raises UsageError, as for a later release's format
-    received.replace(folder.network)
-    sync_folder(folder.path)
+    with writing(folder.network, replace=True) as draft:
+        draft.write(welcome.network_file.encode())
+        draft.flush()
+        Genesis.load(draft.name)  # raises UsageError, as for a later release's format
 
 
 def _refused(refusal: Refusal) -> UsageError:

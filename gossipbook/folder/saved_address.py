@@ -15,13 +15,14 @@ import trio
 
 from gossipbook.errors import UsageError
 from gossipbook.folder.fallback_transport import FallbackTransport
-from gossipbook.folder.member_folder import MemberFolder, in_thread, write_atomically
+from gossipbook.folder.member_folder import MemberFolder, in_thread
 from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.peer.peer import Peer
 from gossipbook.transport.address import HostPort, parse
 from gossipbook.transport.moving import on_move
 from gossipbook.transport.tls import TlsTransport
 from gossipbook.util.contexts import background_tasks
+from gossipbook.util.disk import write_file
 
 DEFAULTS = [HostPort("0.0.0.0", port) for port in range(7000, 7020)]  # macOS itself uses the first
 
@@ -123,7 +124,7 @@ def _write_if_changed(file: Path, line: str) -> None:
     with suppress(FileNotFoundError, ValueError):
         if file.read_text("utf-8").strip() == line:
             return
-    write_atomically(file, f"{line}\n")
+    write_file(file, f"{line}\n", replace=True)
 
 
 def _with_last_port(folder: MemberFolder, listen: str) -> list[HostPort]:

@@ -10,7 +10,7 @@ import logging
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from gossipbook.continuation.last_word import (
@@ -31,7 +31,7 @@ from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
-from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.disk import sync_descriptor, writing
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.progress import Progress
 from gossipbook.util.visible_warnings import print_if_unconfigured
@@ -117,19 +117,17 @@ def continue_network(
             next_genesis, roster = following.genesis, Roster()
             roster.restore(next_genesis._roster)
         next_genesis = with_names(next_genesis, roster, load_member_names(file.path))
-        temporary = _write_temporary(next_genesis, Path(network_file))
-        if following is not None:
-            votes_from = _after_last_word(genesis, stored, file.peer_id, progress)
-            file.append(Write(votes_from=votes_from))
-            with closing(LedgerFile(ledger_path(file.path))) as ledger:
-                ledger.put(following.blocks)
-            file.go_on(following.genesis, following.write, is_founder=True)
-            for warning in following.losses.warnings(following.write.checkpoint):
-                log.warning(warning)
-                print_if_unconfigured(warning, log.name)
-        # Last, so that the file never describes a network that has not begun.
-        os.replace(temporary, network_file)
-        sync_folder(temporary.parent)
+        # The file appears last, so that it never describes a network that has not begun.
+        with _drafted(next_genesis, Path(network_file)):
+            if following is not None:
+                votes_from = _after_last_word(genesis, stored, file.peer_id, progress)
+                file.append(Write(votes_from=votes_from))
+                with closing(LedgerFile(ledger_path(file.path))) as ledger:
+                    ledger.put(following.blocks)
+                file.go_on(following.genesis, following.write, is_founder=True)
+                for warning in following.losses.warnings(following.write.checkpoint):
+                    log.warning(warning)
+                    print_if_unconfigured(warning, log.name)
     return next_genesis
 
 
@@ -167,9 +165,9 @@ def _is_already_continued(
     return is_new and not stored.seals and not stored.own_suspect  # a backup may lack the seals
 
 
-def _write_temporary(genesis: Genesis, path: Path) -> Path:
-    """Write the network file under a temporary name, and return that path. Raises UsageError if the
-    file at ``path`` describes another network.
+def _drafted(genesis: Genesis, path: Path) -> ExitStack:
+    """Write a draft of the network file, and return a context at whose end it gets its name. Raises
+    UsageError if it cannot be written, or if the file at ``path`` describes another network.
     """
     if path.exists():
         existing = Genesis.load(path)
@@ -179,12 +177,15 @@ def _write_temporary(genesis: Genesis, path: Path) -> Path:
                 "one away"
             )
         genesis = existing  # keeps the members' names
-    temporary = Path(f"{path}.new")
-    temporary.unlink(missing_ok=True)
-    genesis.save(temporary)
-    with open(temporary, "rb+") as file:
-        sync_descriptor(file.fileno())
-    return temporary
+    try:
+        with ExitStack() as stack:
+            draft = stack.enter_context(writing(path, replace=True))
+            draft.write(genesis._loadable_text().encode())
+            draft.flush()
+            sync_descriptor(draft.fileno())  # a full disk must show before the store is changed
+            return stack.pop_all()
+    except OSError as error:
+        raise UsageError(f"cannot write the network file {os.fspath(path)!r}: {error}") from None
 
 
 @contextmanager

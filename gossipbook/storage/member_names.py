@@ -2,18 +2,17 @@
 
 Commands that read a stopped peer's files need this cache: they are not given the network file, and
 the store holds the genesis without names. Each line has a key in hex and a name. The cache needs no
-sync and no backup, because a peer restores it whenever it starts with a genesis that has names.
+backup, because a peer restores it whenever it starts with a genesis that has names.
 """
 
 import logging
-import os
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from gossipbook.genesis.member_names import is_member_name, name_key
 from gossipbook.identity import PeerId
+from gossipbook.util.disk import write_file
 
 _LINE = re.compile(r"^([0-9a-f]{64}) (.+)\n", re.MULTILINE)
 _MAX_FILE_BYTES = 16 << 20  # 65,536 members take at most 12.7 MB
@@ -29,14 +28,11 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
     if (merged := renamed(known, names)) == known:
         return
     path = _path(store)
-    temporary = Path(f"{path}.new")
+    text = "".join(f"{key.hex()} {name}\n" for key, name in merged.items())
     try:
-        temporary.write_text("".join(f"{key.hex()} {merged[key]}\n" for key in merged), "utf-8")
-        os.replace(temporary, path)
+        write_file(path, text, replace=True)
     except OSError as error:
         log.warning("%s cannot be written, so exports may lack members' names: %s", path, error)
-        with suppress(OSError):
-            temporary.unlink()
 
 
 def load_member_names(store: Path) -> dict[PeerId, str]:

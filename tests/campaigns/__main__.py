@@ -27,6 +27,7 @@ from campaigns.known_faults import is_known
 from campaigns.table import CAMPAIGNS, GROUPS, RELEASE_OPTIONS, USUAL_RELEASE_OPTIONS
 
 import gossipbook
+from gossipbook.util.disk import write_file
 
 PROGRAM = "python -m tests.campaigns"
 FIRST_SEED = 1_000
@@ -194,9 +195,7 @@ def describe(counts: Counter[str]) -> str:
 def write_json(path: Path, value: object) -> None:
     """Replace the file atomically, since a run may be killed at any time."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    new = path.with_suffix(".new")
-    new.write_text(json.dumps(value))
-    new.replace(path)
+    write_file(path, json.dumps(value), replace=True)
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:

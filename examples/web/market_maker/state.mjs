@@ -83,8 +83,9 @@ export class State {
   #save(changes) {
     const path = join(this.#folder, "state.json");
     const saved = { ...this.#saved, ...changes };
-    withSync(`${path}.new`, "w", (file) => fs.writeFileSync(file, JSON.stringify(saved)));
-    fs.renameSync(`${path}.new`, path);
+    const draft = `${path}.gossipbook-draft-new`; // a name that no other file has
+    withSync(draft, "w", (file) => fs.writeFileSync(file, JSON.stringify(saved)));
+    fs.renameSync(draft, path);
     if (process.platform !== "win32") withSync(this.#folder, "r"); // makes the rename durable
     this.#saved = saved;
   }

@@ -2,7 +2,6 @@
 
 import json
 import os
-from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -28,6 +27,7 @@ from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
+from gossipbook.util.disk import writing
 from gossipbook.util.progress import Progress, tracked
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
@@ -151,7 +151,7 @@ def record(store: str, output: str | None) -> None:
 
 
 def _require_new(output: str) -> None:
-    if os.path.exists(output):
+    if os.path.lexists(output):
         raise gb.StoreError(f"{output} exists; choose another file with --output")
 
 
@@ -162,19 +162,13 @@ def _record(peer: StoredPeer, output: str, progress: Progress) -> None:
     )
     entries = (entry for entry in merged if entry.id not in held)
     seals, first = peer.final_seals, inspection.first_checkpoint(peer)
-    unfinished = f"{output}.unfinished"
     checkpoint = first if first.number else None
     try:
-        with open(unfinished, "wb") as file:
+        with writing(output, replace=False) as file:
             count = write_tape(
                 file, peer.genesis, entries, seals=seals, checkpoint=checkpoint, book_root=peer.root
             )
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(unfinished, output)
     except OSError as error:
-        with suppress(OSError):
-            os.unlink(unfinished)
         raise gb.StoreError(
             f"{output} cannot be written: {explain(error)}, or name another file with --output"
         ) from error

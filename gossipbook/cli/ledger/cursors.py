@@ -13,12 +13,11 @@ member = ["ca93..."]    # with --member: the keys whose trades were exported
 import json
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import gossipbook as gb
-from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.disk import write_file
 from gossipbook.util.toml import read_table
 
 
@@ -39,7 +38,7 @@ def load_cursors(path: Path, *, networks: Sequence[str], keys: Sequence[gb.PeerI
     are those of the exported member. Raises UsageError if the file is invalid, cannot be replaced
     later, or belongs to another export.
     """
-    if not os.access(_target(path).parent, os.W_OK):
+    if not os.access(Path(os.path.realpath(path)).parent, os.W_OK):
         raise gb.UsageError(f"{path} cannot be written; choose a file in a writable folder")
     member = [key.hex() for key in keys]
     try:
@@ -68,24 +67,7 @@ def save_cursors(path: Path, cursors: Cursors) -> None:
     for name, table in (("next", cursors.next), ("last", cursors.last)):
         lines += ["", f"[{name}]"]
         lines += [f"{json.dumps(symbol)} = {json.dumps(table[symbol])}" for symbol in table]
-    target = _target(path)
-    temporary = target.with_name(f"{target.name}.new")
-    try:
-        with open(temporary, "w", encoding="utf-8") as file:
-            file.writelines(f"{line}\n" for line in lines)
-            file.flush()
-            sync_descriptor(file.fileno())
-        os.replace(temporary, target)
-    except OSError:
-        with suppress(OSError):
-            temporary.unlink()
-        raise
-    sync_folder(target.parent)
-
-
-def _target(path: Path) -> Path:
-    """Follow symbolic links, so that saving keeps them. A loop of links does not raise here."""
-    return Path(os.path.realpath(path))
+    write_file(path, "".join(f"{line}\n" for line in lines), replace=True)
 
 
 def _parsed(table: dict[str, Any]) -> Cursors:

@@ -7,7 +7,6 @@ The file is TOML, with the same ``[members]`` table as a network's description::
 """
 
 import logging
-import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from gossipbook.genesis.network import stored_names
 from gossipbook.peer import inspection
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.names.directory import with_suffix
+from gossipbook.util.disk import write_file
 from gossipbook.util.toml import read_table
 
 log = logging.getLogger("gossipbook.peer")
@@ -75,10 +75,8 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
 def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
     path = names_file(store)
     lines = [f'"{name}" = "{key.hex()}"\n' for key, name in names.items()]
-    temporary = path.with_name(f"{path.name}.new")
     try:
-        temporary.write_text("".join(["[members]\n", *lines]), "utf-8")
-        os.replace(temporary, path)
+        write_file(path, "".join(["[members]\n", *lines]), replace=True)
     except OSError as error:
         raise gb.UsageError(f"{path} cannot be written: {error.strerror}") from None
 

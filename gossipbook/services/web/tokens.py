@@ -13,6 +13,7 @@ from urllib.parse import unquote
 from starlette.requests import HTTPConnection
 
 from gossipbook.errors import UsageError
+from gossipbook.util.disk import write_file
 from gossipbook.util.text import lines_of
 
 CHALLENGE = {"www-authenticate": 'Bearer realm="gossipbook"'}
@@ -33,9 +34,7 @@ def load_token(path: str | os.PathLike[str]) -> str:
     after a restart; delete the file to revoke them.
     """
     try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with open(descriptor, "w") as file:
-            file.write(new_token() + "\n")
+        write_file(path, f"{new_token()}\n", replace=False, private=True)
     except FileExistsError:
         pass
     except OSError as error:

@@ -50,7 +50,7 @@ from gossipbook.storage.sqlite.files import (
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 from gossipbook.storage.sqlite.snapshot import temporary_copy
 from gossipbook.storage.sqlite.worker import Worker
-from gossipbook.util.disk import is_scratch, sync_descriptor, sync_folder
+from gossipbook.util.disk import draft_path, is_scratch, sync_descriptor, sync_folder
 
 APPLICATION_ID = 0x67626C31
 LEDGER_VERSION = 1
@@ -272,7 +272,7 @@ class LedgerFile:
 
     def _replace(self, blocks: Iterable[LedgerBlock]) -> None:
         """Write a ledger with these blocks under a temporary name, and rename it."""
-        fresh = Path(f"{self.path}.new")
+        fresh = draft_path(self.path, "new")
         try:
             remove(fresh)
             with closing(_connect(fresh)) as connection:

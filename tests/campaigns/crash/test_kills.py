@@ -120,7 +120,8 @@ def test_store_creation_is_atomic(runner: ScriptRunner, tmp_path: Path) -> None:
     creates the store again.
     """
     script = runner.script("starting")
-    made = next(at for at, call in enumerate(script.calls, 1) if call.name == "peer.db.new-wal")
+    log = "peer.db.gossipbook-draft-new-wal"
+    made = next(at for at, call in enumerate(script.calls, 1) if call.name == log)
     counts = Counts()
     with keeping_evidence(tmp_path):
         for case in script.kills():

@@ -161,7 +161,7 @@ class Run:
 
 def stable_name(path):
     """Return a file's name, without the random part that a temporary one has."""
-    return re.sub(r"-\w{8}$", "", Path(path).name)
+    return re.sub(r"-(\w{8}|\w{16})$", "", Path(path).name)
 
 
 def _is_for_writing(mode):

@@ -44,7 +44,7 @@ def test_stop_at_any_step_is_safe(name):
 
 
 def test_sweep_finds_and_replays_a_file_that_is_written_in_place(monkeypatch):
-    monkeypatch.setattr(founding, "write_atomically", lambda path, text: path.write_text(text))
+    monkeypatch.setattr(founding, "write_file", lambda path, text, **_: path.write_text(text))
     with pytest.raises(Violation, match=r"after open market.network\): refused starts") as caught:
         play_sweep(0, only="host:first")
     _, story, *_ = str(caught.value).split("'")

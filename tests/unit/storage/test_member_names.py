@@ -50,4 +50,4 @@ async def test_unwritable_file_is_logged_and_the_store_opens(
     (tmp_path / "me.db.members").mkdir()
     await open_once(tmp_path / "me.db", {"alice": ALICE})
     assert "me.db.members cannot be written" in caplog.text
-    assert not (tmp_path / "me.db.members.new").exists()
+    assert not list(tmp_path.glob("*.gossipbook-draft-*"))

@@ -1,15 +1,16 @@
-"""File and directory sync on each platform."""
+"""Atomic writes, and file and directory sync on each platform."""
 
 from __future__ import annotations
 
 import errno
 import os
+import stat
 from pathlib import Path
 
 import pytest
 
 from gossipbook.util import disk
-from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.disk import sync_descriptor, sync_folder, write_file, writing
 
 
 def failing(number: int) -> object:
@@ -69,3 +70,120 @@ def test_macos_uses_full_fsync_and_falls_back_to_fsync(
     monkeypatch.setattr(os, "fsync", synced.append)
     sync_descriptor(7)
     assert (system.asked, synced) == ([51], [] if is_supported else [7])
+
+
+@pytest.fixture
+def path(tmp_path: Path):
+    """Return a free path, and set the usual umask."""
+    umask = os.umask(0o022)
+    yield tmp_path / "file"
+    os.umask(umask)
+
+
+def mode_of(file: Path | int) -> int:
+    return stat.S_IMODE(os.stat(file).st_mode)
+
+
+@pytest.mark.parametrize("replace", [True, False])
+def test_content_is_synced_before_it_gets_its_name_and_the_folder_after(path, replace, monkeypatch):
+    synced = []
+
+    def sync(descriptor):
+        status = os.fstat(descriptor)
+        synced.append((stat.S_ISDIR(status.st_mode) or status.st_size, path.exists()))
+
+    monkeypatch.setattr(os, "fsync", sync)
+    write_file(path, "für\n", replace=replace)
+    assert synced == [(5, False), (True, True)]
+    assert path.read_bytes() == b"f\xc3\xbcr\n" and os.listdir(path.parent) == ["file"]
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, OSError])
+def test_interrupted_write_leaves_the_old_file_and_no_draft(path, error):
+    path.write_text("old")
+    with pytest.raises(error), writing(path, replace=True) as file:
+        file.write(b"new")
+        raise error
+    assert path.read_text() == "old" and os.listdir(path.parent) == ["file"]
+
+
+@pytest.mark.parametrize("call", ["fsync", "replace"])
+def test_failing_disk_leaves_the_old_file_and_no_draft(path, call, monkeypatch):
+    path.write_text("old")
+    monkeypatch.setattr(os, call, failing(errno.EIO))
+    with pytest.raises(OSError, match="Input/output error"):
+        write_file(path, "new", replace=True)
+    assert path.read_text() == "old" and os.listdir(path.parent) == ["file"]
+
+
+def test_concurrent_writers_do_not_mix_their_content(path):
+    with writing(path, replace=True) as file:
+        file.write(b"the last to finish")
+        write_file(path, "other", replace=True)
+    assert path.read_text() == "the last to finish"
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_file_that_appears_meanwhile_is_not_replaced(path, has_links, monkeypatch):
+    if not has_links:
+        monkeypatch.setattr(os, "link", failing(errno.EPERM))
+    with pytest.raises(FileExistsError), writing(path, replace=False):
+        path.write_text("other")
+    assert path.read_text() == "other" and os.listdir(path.parent) == ["file"]
+
+
+@pytest.mark.parametrize(
+    ("old", "private", "expected"),
+    [
+        *((None, False, 0o644), (0o600, False, 0o600), (0o664, False, 0o664)),
+        *((None, True, 0o600), (0o644, True, 0o600)),
+    ],
+)
+def test_mode_is_kept_and_never_wider_meanwhile(path, old, private, expected, monkeypatch):
+    if old:
+        path.touch()
+        path.chmod(old)
+    created, open_descriptor = [], os.open
+
+    def watched(*arguments):
+        created.append(mode_of(descriptor := open_descriptor(*arguments)))
+        return descriptor
+
+    monkeypatch.setattr(os, "open", watched)
+    write_file(path, "new", replace=True, private=private)
+    assert mode_of(path) == expected and not created[0] & ~expected
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+def test_file_that_root_replaces_keeps_its_owner(path):
+    path.touch(0o600)
+    os.chown(path, 1234, 5678)
+    write_file(path, "new", replace=True)
+    assert (path.stat().st_uid, path.stat().st_gid) == (1234, 5678)
+
+
+def test_symbolic_link_is_a_taken_name_and_survives_a_replacement(path):
+    (link := path.with_name("link")).symlink_to(path)
+    with pytest.raises(FileExistsError):
+        write_file(link, "first", replace=False)
+    for text in ("first", "second"):
+        write_file(link, text, replace=True)
+        assert link.is_symlink() and path.read_text() == text
+
+
+@pytest.mark.parametrize("make", [os.mkfifo, os.mkdir])
+def test_only_a_regular_file_is_replaced(path, make):
+    make(path)
+    with pytest.raises(OSError, match="Not a regular file"):
+        write_file(path, "new", replace=True)
+
+
+def test_longest_name_can_be_written(path):
+    write_file(longest := path.with_name("😀" * 63), "new", replace=False)
+    assert longest.read_text() == "new"
+
+
+def test_error_names_the_file_and_not_its_draft(path):
+    with pytest.raises(FileNotFoundError) as caught:
+        write_file(path / "inner", "new", replace=True)
+    assert str(caught.value).endswith(f": '{path}/inner'")

@@ -1,5 +1,6 @@
 """Periodic settlement with `gossipbook trades`: cursors, members with several keys, warnings."""
 
+import errno
 import os
 import socket
 import subprocess
@@ -138,8 +139,11 @@ def test_cursors_stay_if_the_rows_cannot_be_written(store, cursors):
     assert done.returncode == 1 and not cursors.exists()
 
 
-def test_export_fails_if_its_cursors_cannot_be_saved(store, cursors):
-    cursors.with_name("cursors.toml.new").mkdir()
+def test_export_fails_if_its_cursors_cannot_be_saved(store, cursors, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr(os, "replace", refuse)
     result = run("trades", store, "--cursors", cursors)
     assert result.exit_code == 1 and "discard this export" in result.stderr
 

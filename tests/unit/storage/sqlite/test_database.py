@@ -856,14 +856,14 @@ def steps(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 def test_backup_copy_is_synced_before_the_original_file_changes(
     path: Path, full: Contents, steps: list[str]
 ) -> None:
-    folder, copy = f"sync {path.parent.name}", "peer.db.until-1.new"
+    folder, copy = f"sync {path.parent.name}", "peer.db.until-1.gossipbook-draft-new"
     write(path, Write(checkpoint=SYNCED, is_anew=True), keep_all=True)
     assert steps == [f"sync {copy}", f"rename {copy}", folder]
     steps.clear()
     tamper(path, "DELETE FROM meta")
     opened(path)
     copies = ["sync peer.db.damaged-1", "sync peer.db.damaged-1-wal"]
-    assert steps == [*copies, folder, "rename peer.db.mended", folder]
+    assert steps == [*copies, folder, "rename peer.db.gossipbook-draft-mended", folder]
 
 
 def rows_changed_by(write: Write, file: LogFile) -> int:
