@@ -1,12 +1,12 @@
 """Entry point of the `gossipbook` command and of `python -m gossipbook`.
 
-The library does not need click, msgspec and rich, but the command line does. If one is missing, the
-error names it and the command that installs it.
+The command line needs packages that the library does not. If one is missing, the error names
+it and the command that installs it.
 """
 
 import sys
 
-_NEEDED = ("click", "msgspec", "rich")
+_NEEDED = ("click", "msgspec", "rich", "tomli_w")
 
 
 def main() -> None:

@@ -4,17 +4,18 @@ network = "5f0c..."     # cursors hold only in this network, and in its continua
 member = ["ca93..."]    # with --member: the keys whose trades were exported
 
 [next]
-"TEA" = 812
+TEA = 812
 
 [last]                  # the trade before each cursor, which a continuation may have lost
-"TEA" = "811 1d30423cc0faf1ed1ee26530 2026-01-09T14:02:11.051+00:00"
+TEA = "811 1d30423cc0faf1ed1ee26530 2026-01-09T14:02:11.051+00:00"
 """
 
-import json
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import tomli_w
 
 import gossipbook as gb
 from gossipbook.util.disk import write_file
@@ -61,13 +62,10 @@ def load_cursors(path: Path, *, networks: Sequence[str], keys: Sequence[gb.PeerI
 
 def save_cursors(path: Path, cursors: Cursors) -> None:
     """Replace the cursor file, atomically and durably. Raises OSError."""
-    lines = [f'network = "{cursors.network}"']
-    if cursors.member:
-        lines.append(f"member = {json.dumps(list(cursors.member))}")
-    for name, table in (("next", cursors.next), ("last", cursors.last)):
-        lines += ["", f"[{name}]"]
-        lines += [f"{json.dumps(symbol)} = {json.dumps(table[symbol])}" for symbol in table]
-    write_file(path, "".join(f"{line}\n" for line in lines), replace=True)
+    table = cursors._asdict()
+    if not cursors.member:
+        del table["member"]
+    write_file(path, tomli_w.dumps(table), replace=True)
 
 
 def _parsed(table: dict[str, Any]) -> Cursors:

@@ -10,6 +10,8 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
+import tomli_w
+
 import gossipbook as gb
 from gossipbook.cli.common.genesis_toml import read_members
 from gossipbook.genesis.member_names import name_key, normalized_name
@@ -74,9 +76,9 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
 
 def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
     path = names_file(store)
-    lines = [f'"{name}" = "{key.hex()}"\n' for key, name in names.items()]
+    members = {name: key.hex() for key, name in names.items()}
     try:
-        write_file(path, "".join(["[members]\n", *lines]), replace=True)
+        write_file(path, tomli_w.dumps({"members": members}), replace=True)
     except OSError as error:
         raise gb.UsageError(f"{path} cannot be written: {error.strerror}") from None
 

@@ -78,13 +78,13 @@ def test_cursor_file_continues_every_market(store, cursors, written):
     assert numbers(export()) == [("TEA", 2), ("TEA", 3), ("TEA", 4)]
     repeated = export()
     assert numbers(repeated) == [] and repeated.stderr.startswith("no new trades were read")
-    assert '[next]\n"TEA" = 5\n"IDLE" = 0\n"=1+1" = 1\n' in cursors.read_text()
+    assert '[next]\nTEA = 5\nIDLE = 0\n"=1+1" = 1\n' in cursors.read_text()
 
 
 @pytest.mark.long
 def test_edited_cursor_is_used_and_a_misspelled_market_is_reported(store, cursors):
     run("trades", store, "--cursors", cursors)
-    edited = cursors.read_text().replace('"TEA" = 5', "TEA = 4").replace("IDLE", "idle")
+    edited = cursors.read_text().replace("TEA = 5", "TEA = 4").replace("IDLE", "idle")
     cursors.write_text(edited)
     result = run("trades", store, "--cursors", cursors)
     assert numbers(result) == [("TEA", 4)] and "has 'idle', but this peer has no" in result.stderr
@@ -331,7 +331,7 @@ def test_cursors_of_a_member_survive_the_replacement_of_its_key(replaced, cursor
 @pytest.mark.parametrize("options", [[], ["--market", "IDLE"]])
 def test_key_that_earlier_exports_did_not_cover_is_reported(replaced, cursors, options):
     run("trades", replaced[1], "--member", "bob", "--cursors", cursors)
-    cursors.write_text(cursors.read_text().replace(f', "{BOB.hex()}"', ""))
+    cursors.write_text(cursors.read_text().replace(f'"{BOB.hex()}",', ""))
     result = run("trades", replaced[1], "--member", "bob", "--cursors", cursors, *options)
     assert "with another key; export again with --market TEA --start 0" in result.stderr
 
