@@ -1,7 +1,6 @@
 """Text tables whose columns line up in a terminal."""
 
 from collections.abc import Iterable, Sequence
-from unicodedata import category, east_asian_width
 
 
 def aligned(heads: Sequence[str], rows: Iterable[Iterable[object]]) -> list[str]:
@@ -28,10 +27,9 @@ def padded(text: str, side: str, width: int) -> str:
 
 def display_width(text: str) -> int:
     """Return the columns that a text takes: two per wide character, none per nonspacing mark."""
-    if text.isascii():
-        return len(text)
-    spacing = [char for char in text if category(char) not in ("Mn", "Me", "Cf")]
-    return sum(2 if east_asian_width(char) in ("W", "F") else 1 for char in spacing)
+    from wcwidth import width  # a peer that prints no table need not load Unicode's tables
+
+    return width(text, control_codes="ignore")
 
 
 def _cell(value: object) -> str:
