@@ -23,6 +23,7 @@ from gossipbook.transport.moving import on_move
 from gossipbook.transport.tls import TlsTransport
 from gossipbook.util.contexts import background_tasks
 from gossipbook.util.disk import write_file
+from gossipbook.util.text import decode_text
 
 DEFAULTS = [HostPort("0.0.0.0", port) for port in range(7000, 7020)]  # macOS itself uses the first
 
@@ -122,7 +123,7 @@ def save_address(folder: MemberFolder, transport: TlsTransport, peer_address: st
 
 def _write_if_changed(file: Path, line: str) -> None:
     with suppress(FileNotFoundError, ValueError):
-        if file.read_text("utf-8").strip() == line:
+        if decode_text(file.read_bytes()).strip() == line:
             return
     write_file(file, f"{line}\n", replace=True)
 
@@ -139,11 +140,11 @@ def _with_last_port(folder: MemberFolder, listen: str) -> list[HostPort]:
 
 def _load_chosen(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
     try:
-        listen, _, advertise = folder.address.read_text("utf-8").strip().partition(" ")
+        listen, _, advertise = decode_text(folder.address.read_bytes()).strip().partition(" ")
         return parse(listen, port_zero=True), str(parse(advertise)) if advertise else None
     except FileNotFoundError:
         with suppress(FileNotFoundError, ValueError):
-            return parse(f"0.0.0.0:{int(folder.port.read_text())}"), None
+            return parse(f"0.0.0.0:{int(decode_text(folder.port.read_bytes()))}"), None
         return None, None
     except (OSError, ValueError) as error:
         raise UsageError(
@@ -153,5 +154,5 @@ def _load_chosen(folder: MemberFolder) -> tuple[HostPort | None, str | None]:
 
 def _load_found(folder: MemberFolder) -> HostPort | None:
     with suppress(OSError, ValueError):
-        return parse(folder.guest_address.read_text("utf-8").strip())
+        return parse(decode_text(folder.guest_address.read_bytes()).strip())
     return None

@@ -13,8 +13,9 @@ from pathlib import Path
 from gossipbook.genesis.member_names import is_member_name, name_key
 from gossipbook.identity import PeerId
 from gossipbook.util.disk import write_file
+from gossipbook.util.text import decode_leniently
 
-_LINE = re.compile(r"^([0-9a-f]{64}) (.+)\n", re.MULTILINE)
+_LINE = re.compile(r"^([0-9a-f]{64}) (.+?)\r?\n", re.MULTILINE)
 _MAX_FILE_BYTES = 16 << 20  # 65,536 members take at most 12.7 MB
 
 log = logging.getLogger("gossipbook.storage")
@@ -40,8 +41,8 @@ def load_member_names(store: Path) -> dict[PeerId, str]:
     file gives an empty result and a warning.
     """
     try:
-        with open(_path(store), encoding="utf-8", errors="replace") as file:
-            text = file.read(_MAX_FILE_BYTES)
+        with open(_path(store), "rb") as file:
+            text = decode_leniently(file.read(_MAX_FILE_BYTES))
     except FileNotFoundError:
         return {}
     except OSError as error:

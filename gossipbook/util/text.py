@@ -4,12 +4,14 @@ A file is checked against its limits while it is still bytes, and is then decode
 wrong file costs little more memory than the limit.
 """
 
-import codecs
 import os
 import re
 from collections.abc import Iterator
 from io import IncrementalNewlineDecoder
 from os import PathLike
+from typing import Literal
+
+import webencodings
 
 from gossipbook.errors import UsageError, but_what
 
@@ -17,8 +19,6 @@ CHUNK_BYTES = 1 << 20
 MAX_LINE_LENGTH = 16 << 20  # the last line of a matching case lists all of its trades
 MAX_NESTING = 32
 TOO_DEEP = f"lists or tables are nested more than {MAX_NESTING} deep; remove the extra levels"
-
-_UTF_16_MARKS = codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 
 
 def read_limited(path: str | PathLike[str], *, max_bytes: int, max_lines: int) -> bytearray:
@@ -30,8 +30,11 @@ def read_limited(path: str | PathLike[str], *, max_bytes: int, max_lines: int) -
     with open(path, "rb") as file:
         size_bytes = os.fstat(file.fileno()).st_size  # 0 for a pipe
         while chunk := file.read(min(CHUNK_BYTES, max_bytes + 1)):
-            if not data:
-                _check_is_text(chunk)
+            if not data and (kind := but_which_kind(chunk)):
+                raise UsageError(
+                    f"this is not the expected text{kind}; give an uncompressed text file, saved "
+                    "as UTF-8"
+                )
             data += chunk
             line_feeds, returns = line_feeds + chunk.count(b"\n"), returns + chunk.count(b"\r")
             if max(size_bytes, len(data)) > max_bytes:
@@ -46,14 +49,23 @@ def past_limit(limit: int, unit: str) -> str:
     return f"the file exceeds the limit of {limit:,} {unit}; check that it is the right file"
 
 
-def _check_is_text(beginning: bytes) -> None:
-    kind = but_what(beginning)
-    has_nulls = re.search(b"\0.?\0", beginning)  # a single one may be a stray character in a cell
-    if kind or (has_nulls and not beginning.startswith(_UTF_16_MARKS)):
-        raise UsageError(
-            f"this is not the expected text{kind or ' but binary data'}; give an uncompressed "
-            "text file, saved as UTF-8"
-        )
+def but_which_kind(beginning: bytes) -> str:
+    """Return ``but_what`` for a file that should be text, which includes binary data."""
+    if kind := but_what(beginning):
+        return kind
+    # A single null may be a stray character in a cell.
+    has_nulls = re.search("\0.?\0", decode_leniently(beginning))
+    return " but binary data, or text in another encoding than UTF-8" if has_nulls else ""
+
+
+def new_decoder(*, errors: Literal["strict", "replace"]) -> webencodings.IncrementalDecoder:
+    """Return the decoder of all text input: it follows a byte order mark, and else reads UTF-8."""
+    return webencodings.IncrementalDecoder("utf-8", errors)
+
+
+def decode_leniently(data: bytes) -> str:
+    """Decode bytes that may not be text, with U+FFFD for each invalid sequence."""
+    return str(new_decoder(errors="replace").decode(data, final=True))
 
 
 def decode_text(data: bytes | bytearray) -> str:
@@ -83,16 +95,17 @@ def too_long(limit: int) -> str:
 
 
 def _decode_chunks(data: bytes | bytearray) -> Iterator[str]:
-    encoding = "utf-16" if data.startswith(_UTF_16_MARKS) else "utf-8-sig"
-    decoder = IncrementalNewlineDecoder(codecs.getincrementaldecoder(encoding)(), translate=True)
+    decoder, newlines = new_decoder(errors="strict"), IncrementalNewlineDecoder(None, True)
     for start in range(0, len(data), CHUNK_BYTES):
         end = min(start + CHUNK_BYTES, len(data))
+        final = end == len(data)
         try:
-            yield decoder.decode(bytes(data[start:end]), final=end == len(data))
+            yield newlines.decode(decoder.decode(bytes(data[start:end]), final), final)
         except UnicodeDecodeError as error:
             at = end - len(error.object) + error.start
             raise UsageError(
-                f"byte {at + 1}, {data[at]:#04x}, is not valid UTF-8; save the file as UTF-8"
+                f"byte {at + 1}, {data[at]:#04x}, is not valid {error.encoding.upper()}; save the "
+                "file as UTF-8"
             ) from None
 
 

@@ -1,6 +1,5 @@
 """The prompt without a terminal: reads commands from stdin, and writes their answers to stdout."""
 
-import codecs
 import json
 import logging
 import os
@@ -17,6 +16,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
 from gossipbook.util.printing import print_to_stderr
+from gossipbook.util.text import new_decoder
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -92,22 +92,17 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
     interpreter's exit.
     """
     read = partial(os.read, descriptor, MAX_LINE_BYTES)
-    rest = b""
-    mark = codecs.BOM_UTF8
-    utf_16: codecs.IncrementalDecoder | None = None
+    decoder, rest = new_decoder(errors="replace"), ""
     while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
-        if mark and chunk.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            utf_16 = codecs.getincrementaldecoder("utf-16")("replace")
-        if utf_16 is not None:
-            chunk = utf_16.decode(chunk).encode()
-        *lines, rest = (rest + chunk).split(b"\n")
+        # The decoder waits for three bytes, but a first command may be as short as "?".
+        is_whole = decoder.encoding is None and len(chunk) < 3 and chunk.endswith(b"\n")
+        *lines, rest = (rest + decoder.decode(chunk, final=is_whole)).split("\n")
         for line in lines:
-            yield _text_of(line.removeprefix(mark))
-            mark = b""
-        rest = rest[: len(mark) + MAX_LINE_BYTES + 1]
-    if rest:
-        yield _text_of(rest.removeprefix(mark))
+            yield _unless_too_long(line)
+        rest = rest[: MAX_LINE_BYTES + 1]
+    if rest := rest + decoder.decode(b"", final=True):
+        yield _unless_too_long(rest)
 
 
-def _text_of(line: bytes) -> str | None:
-    return None if len(line) > MAX_LINE_BYTES else line.decode(errors="replace")
+def _unless_too_long(line: str) -> str | None:
+    return None if len(line.encode()) > MAX_LINE_BYTES else line

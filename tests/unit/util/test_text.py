@@ -76,6 +76,25 @@ def test_chunk_boundaries_do_not_affect_decoding(content, encoding, size):
                 decode_text(data + b"\xe9abc")
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf_16_is_read_by_its_mark_and_refused_if_cut_off(encoding, tmp_path):
+    (path := tmp_path / "file").write_bytes("\ufeffJosé,山田\r\n".encode(encoding))
+    data = read_limited(path, max_bytes=100, max_lines=10)
+    assert decode_text(data) == "José,山田\n"
+    with pytest.raises(gb.UsageError, match=rf"byte 19, 0x.., is not valid {encoding.upper()};"):
+        decode_text(data[:-1])
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
+def test_other_wide_encoding_is_refused_with_the_cause(encoding, tmp_path):
+    (path := tmp_path / "file").write_bytes("side,price".encode(encoding))
+    with pytest.raises(gb.UsageError, match="another encoding than UTF-8"):
+        read_limited(path, max_bytes=100, max_lines=10)
+    for load in (gb.Genesis.load, gb.Keypair.load):
+        with pytest.raises(gb.UsageError, match="another encoding than UTF-8"):
+            load(path)
+
+
 @pytest.mark.long
 def test_very_long_line_is_refused():
     with pytest.raises(gb.UsageError, match="line 2 exceeds the limit of 16,777,216 characters"):

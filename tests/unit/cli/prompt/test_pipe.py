@@ -87,6 +87,24 @@ async def test_lines_are_reassembled_across_partial_writes() -> None:
     assert lines == ["buy 1 50", "sell 1 60", "", "book"]
 
 
+@pytest.mark.parametrize("pieces", [[b"?\n"], [b"\xff", b"\xfe?\0\n", b"\0"]])
+@real_time
+async def test_short_first_line_arrives_without_further_input(pieces: list[bytes]) -> None:
+    reader, writer = os.pipe()
+
+    async def write() -> None:
+        for piece in pieces:
+            os.write(writer, piece)
+            await trio.sleep(0.01)
+
+    with trio.fail_after(5):
+        async with aclosing(read_lines(reader)) as lines, trio.open_nursery() as nursery:
+            nursery.start_soon(write)
+            assert await anext(lines) == "?"
+    os.close(writer)
+    os.close(reader)
+
+
 @real_time
 async def test_overlong_line_is_discarded() -> None:
     reader, writer = os.pipe()
