@@ -31,7 +31,7 @@ from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
-from gossipbook.util.disk import sync_descriptor, writing
+from gossipbook.util.disk import remove_drafts, sync_descriptor, writing
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.progress import Progress
 from gossipbook.util.visible_warnings import print_if_unconfigured
@@ -177,6 +177,7 @@ def _drafted(genesis: Genesis, path: Path) -> ExitStack:
                 "one away"
             )
         genesis = existing  # keeps the members' names
+    remove_drafts(path)  # of an attempt that was killed
     try:
         with ExitStack() as stack:
             draft = stack.enter_context(writing(path, replace=True))

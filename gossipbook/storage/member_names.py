@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gossipbook.genesis.member_names import is_member_name, name_key
 from gossipbook.identity import PeerId
-from gossipbook.util.disk import write_file
+from gossipbook.util.disk import remove_drafts, write_file
 from gossipbook.util.text import decode_leniently
 
 _LINE = re.compile(r"^([0-9a-f]{64}) (.+?)\r?\n", re.MULTILINE)
@@ -30,6 +30,7 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
         return
     path = _path(store)
     text = "".join(f"{key.hex()} {name}\n" for key, name in merged.items())
+    remove_drafts(path)
     try:
         write_file(path, text, replace=True)
     except OSError as error:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gossipbook.util import disk
-from gossipbook.util.disk import sync_descriptor, sync_folder, write_file, writing
+from gossipbook.util.disk import remove_drafts, sync_descriptor, sync_folder, write_file, writing
 
 
 def failing(number: int) -> object:
@@ -176,6 +176,16 @@ def test_only_a_regular_file_is_replaced(path, make):
     make(path)
     with pytest.raises(OSError, match="Not a regular file"):
         write_file(path, "new", replace=True)
+
+
+def test_only_the_drafts_of_one_file_are_removed(path):
+    with writing(path, replace=True) as file:
+        left = Path(file.name)
+    others = ["file", "file.new", f"{left.name}.copy", f"other-{left.name}"]
+    for name in (left.name, *others):
+        path.with_name(name).touch()
+    remove_drafts(path)
+    assert sorted(os.listdir(path.parent)) == sorted(others)
 
 
 def test_longest_name_can_be_written(path):
