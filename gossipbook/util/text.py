@@ -50,7 +50,9 @@ def past_limit(limit: int, unit: str) -> str:
 
 
 def but_which_kind(beginning: bytes) -> str:
-    """Return ``but_what`` for a file that should be text, which includes binary data."""
+    """Return ``but_what`` for a file that should be text, also if it is empty or binary."""
+    if not beginning:
+        return " but an empty file"
     if kind := but_what(beginning):
         return kind
     # A single null may be a stray character in a cell.

@@ -174,7 +174,7 @@ def test_key_file_readable_by_others_is_rejected_with_remedy(tmp_path):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "is not a key file; `gossipbook keygen FILE` makes one"),
+        ("", "is not a key file but an empty file; `gossipbook keygen FILE` makes one"),
         ("gossipbook key 2\npeer 00\nsecret 00\n", "is not a key file"),
         ("gossipbook key 1\npeer 00\nsecret zz\n", "corrupt"),
         (f"gossipbook key 1\npeer {'00' * 32}\nsecret {'11' * 32}\n", "corrupt"),

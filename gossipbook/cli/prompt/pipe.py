@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
+from io import IncrementalNewlineDecoder
 from typing import TextIO
 
 import click
@@ -92,11 +93,13 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
     interpreter's exit.
     """
     read = partial(os.read, descriptor, MAX_LINE_BYTES)
-    decoder, rest = new_decoder(errors="replace"), ""
+    decoder, newlines = new_decoder(errors="replace"), IncrementalNewlineDecoder(None, True)
+    rest = ""
     while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
         # The decoder waits for three bytes, but a first command may be as short as "?".
         is_whole = decoder.encoding is None and len(chunk) < 3 and chunk.endswith(b"\n")
-        *lines, rest = (rest + decoder.decode(chunk, final=is_whole)).split("\n")
+        text = newlines.decode(decoder.decode(chunk, final=is_whole))
+        *lines, rest = (rest + text).split("\n")
         for line in lines:
             yield _unless_too_long(line)
         rest = rest[: MAX_LINE_BYTES + 1]

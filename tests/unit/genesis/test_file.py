@@ -171,7 +171,10 @@ def test_load_error_identifies_other_file_types(path: Path, tmp_path: Path) -> N
         (b"SQLite format 3\0\x10\0\xff\xff" + bytes(99), "is not a network file but a store"),
         (b"gossipbook tape 1\n\0\0\0\x05", "is not a network file but a tape"),
         (b"\xff\xfe\x00", "is not a network file; `gossipbook genesis MARKETS.toml` makes one"),
-        (b"", "is not a network file; `gossipbook genesis MARKETS.toml` makes one"),
+        (
+            b"",
+            "is not a network file but an empty file; `gossipbook genesis MARKETS.toml` makes one",
+        ),
     ]:
         assert message in load_error(path, data)
     toml = load_error(tmp_path / "m.toml", "name = 'demo'\n")

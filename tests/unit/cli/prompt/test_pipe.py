@@ -105,6 +105,14 @@ async def test_short_first_line_arrives_without_further_input(pieces: list[bytes
     os.close(reader)
 
 
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@real_time
+async def test_comment_ends_at_any_line_break(end: str, tmp_path: Path) -> None:
+    (tmp_path / "script").write_text("# orders\nbuy 1 50\n", newline=end)
+    with open(tmp_path / "script", "rb") as script:
+        assert [line async for line in read_lines(script.fileno())] == ["# orders", "buy 1 50"]
+
+
 @real_time
 async def test_overlong_line_is_discarded() -> None:
     reader, writer = os.pipe()
