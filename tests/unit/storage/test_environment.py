@@ -164,9 +164,7 @@ def test_file_that_is_open_elsewhere_on_windows_is_busy(store, monkeypatch, wine
 
 
 def test_file_system_without_locks_is_not_blamed_on_another_peer(store, monkeypatch):
-    monkeypatch.setattr(
-        "portalocker.portalocker.LOCKER", failing(OSError(errno.ENOLCK, "No locks"))
-    )
+    monkeypatch.setattr("fcntl.flock", failing(OSError(errno.ENOLCK, "No locks")))
     with pytest.raises(gb.StoreError, match="grants no lock"):
         files.lock(store)
 

@@ -47,7 +47,7 @@ from gossipbook.errors import StoreError
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import NEVER, StoredState, Write
-from gossipbook.storage.sqlite import reader
+from gossipbook.storage.sqlite import files, reader
 from gossipbook.storage.sqlite.database import LogFile
 
 OTHER = TestAuthor(2).author
@@ -251,7 +251,7 @@ def test_second_open_is_refused_with_and_without_the_lock_file(
         file.load()
         with pytest.raises(StoreError, match=f"process {os.getpid()}.*close the earlier peer"):
             open_file(path)
-        monkeypatch.setattr("portalocker.lock", lambda *_: None)  # leaves SQLite's own lock
+        monkeypatch.setattr(files, "lock_descriptor", lambda *_, **__: True)  # SQLite's lock stays
         with pytest.raises(StoreError, match="in use by another process"):
             open_file(path)
         monkeypatch.undo()
