@@ -20,5 +20,5 @@ Modules, in reading order::
     the outcome               goals.py
     the other witnesses       approval_requests.py, held_answers.py
     signing again             renewals.py, roster_repeater.py
-    stores of older releases  legacy_losses.py, legacy_approvals.py
+    stores of older releases  legacy_approvals.py
 """

@@ -66,7 +66,7 @@ class OpenChange:
         except UsageError:
             return False
 
-    def follow(self, revision: Market, level: int) -> list[Term]:
+    def follow(self, revision: Market) -> list[Term]:
         """Drop the terms that the market's next revision has made, and return those in which it
         overrules this change. The witness's own superseded values overrule nothing, once each.
         """
@@ -79,7 +79,7 @@ class OpenChange:
         self.change = self.change.lacking_in(revision)
         self.base = revision
         self.is_outdated = True
-        return self.change.overruled_by(by_others, level)
+        return self.change.overruled_by(by_others)
 
 
 def merged(change: MarketChange, market: Market) -> Market:

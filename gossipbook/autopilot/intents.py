@@ -276,7 +276,7 @@ class Intents(Component):
         for revision in revisions:
             if revision.symbol != listing.signed.symbol:
                 continue
-            conflicts = listing.follow(revision, self._replica.table.level)
+            conflicts = listing.follow(revision)
             intent.is_overruled = bool(conflicts) or not listing.change
             try:
                 listing.signed = merged(listing.change, revision)

@@ -13,7 +13,7 @@ It counts for nothing, but the witnesses find it in a seal, and sign it themselv
 This needs no further trust, since any member could volunteer and get a seat. This module is the
 right column, and ``intents.py`` is the left one.
 
-A *request* is a sealed approval of a member that is no witness. Promotions, demotions and upgrades
+A *request* is a sealed approval of a member that is no witness. Promotions and demotions
 cannot be requested. A witness signs a request at most once, and only if all of this holds:
 
 - The request is *fresh*: it was signed within ``FRESH_MS``. An older one may have been reported to

@@ -33,10 +33,6 @@ class StatusFlag(IntFlag):
     and ``Block`` messages.
     """
 
-    READY = 2
-    """The peer is a witness, and would now vote for the seal that upgrades the network's protocol.
-    """
-
     SEEKING = 4
     """The peer understands the NAT traversal messages ``Seeking`` and ``TunnelCall``."""
 
@@ -71,9 +67,6 @@ class StatusFlag(IntFlag):
     """The peer implements protocol level 2. Every link requires this flag. A later level is
     announced separately (docs/design/changing_rules.md#changing-the-replicated-rules).
     """
-
-    WANTS_LEVEL = 2048
-    """The peer is a witness, and would now vote for a seal that raises the level to 2."""
 
     ONE_LINK = 4096
     """The sender has too few links to outvote its own clock, and asks for the corrected time."""

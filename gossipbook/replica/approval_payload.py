@@ -5,7 +5,7 @@
     [2, old, new]        Replace
     [3, market]          LegacyListing, which ends the network (``revisions/legacy_listing.py``)
     [4, market, base]    SignedListing; ``base`` is 1 + the revision that it replaces, or 0
-    [5, level]           Upgrade: a witness's consent, which only its own peer reads
+    [5, number]          NoOp, which only causes a seal
     [6, statement, ...]  Statements; without any, a request that the witnesses repeat theirs
     [7, key]             Withdrawal
     [8, symbol]          Withdrawal
@@ -27,7 +27,6 @@ from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId, is_valid_peer_id
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
-from gossipbook.replica.listing import Upgrade
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange, Remove, Replace
 from gossipbook.replica.statements import Statement, read_statement
 
@@ -42,7 +41,7 @@ class Tag(IntEnum):
     REPLACE = 2
     LEGACY_LISTING = 3
     LISTING = 4
-    CONSENT = 5
+    NO_OP = 5
     STATEMENTS = 6
     WITHDRAW_KEY = 7
     WITHDRAW_SYMBOL = 8
@@ -76,6 +75,11 @@ class LegacyListing:
 
 
 @dataclass(frozen=True, slots=True)
+class NoOp:
+    """An approval of nothing."""
+
+
+@dataclass(frozen=True, slots=True)
 class Statements:
     """The valid statements of one approval."""
 
@@ -100,9 +104,7 @@ class Withdrawal:
         return _encode(Tag.WITHDRAW_KEY, self.subject)
 
 
-Payload: TypeAlias = (
-    MemberChange | SignedListing | LegacyListing | Upgrade | Statements | Withdrawal
-)
+Payload: TypeAlias = MemberChange | SignedListing | LegacyListing | NoOp | Statements | Withdrawal
 
 
 def subjects_of(approved: MemberChange | Market | Statement) -> tuple[PeerId | str, ...]:
@@ -149,8 +151,8 @@ def _read(tag: int, fields: list[Item], data: bytes) -> Payload | None:
             return LegacyListing(_market_in(data))
         case Tag.LISTING, _, int(base):
             return SignedListing(_market_in(data), base - 1 if base else None)
-        case Tag.CONSENT, int(level):
-            return Upgrade(level=level)
+        case Tag.NO_OP, int():
+            return NoOp()
         case Tag.STATEMENTS, *_:
             return Statements(tuple(filter(None, map(read_statement, fields))))
         case Tag.WITHDRAW_KEY, bytes(key) if key and len(data) <= MAX_WITHDRAWAL_BYTES:
@@ -184,7 +186,7 @@ def decode_approvals(
     level: int = LEVEL,
 ) -> Iterator[tuple[Entry, Payload]]:
     """Yield each valid approval with one of these tags, by one of these authors, that counts at
-    ``level``. Older releases ignore those of a higher level, so we must.
+    ``level``. Stored seals may cover approvals of a higher level, which had no effect.
     """
     for entry in entries:
         if entry.kind == KIND_APPROVAL and (authors is None or entry.author in authors):
@@ -247,13 +249,6 @@ def encode_listing(market: Market, genesis: Genesis) -> bytes:
     return _encode(Tag.LISTING, market.fields(), 0 if base is None else base + 1)
 
 
-def encode_upgrade(upgrade: Upgrade) -> bytes:
-    """Encode a witness's consent to a level. Raises UsageError if the level is unknown."""
-    if type(level := upgrade.level) is not int or not 1 <= level <= LEVEL:
-        raise UsageError(f"protocol level {level!r:.40} is unknown; give 1 to {LEVEL}")
-    return _encode(Tag.CONSENT, level)
-
-
 def encode_statements(statements: Iterable[Statement]) -> bytes:
     """Encode statements. An entry has room for ``STATEMENTS_PER_ENTRY`` of them."""
     rows: list[Encodable] = [[int(kind), key, *claim] for kind, key, claim in statements]
@@ -270,10 +265,7 @@ def _checked(key: PeerId) -> PeerId:
     return key
 
 
-NO_OP_APPROVAL: Final = encode_upgrade(Upgrade(level=1))
-"""An approval that any member may sign to cause a seal. It requests the upgrade to level 1, which
-needs no consent, so it has no other effect.
-"""
+NO_OP_APPROVAL: Final = _encode(Tag.NO_OP, 1)
+"""An approval that any member may sign to cause a seal. It has no other effect."""
 
-CONSENT: Final = encode_upgrade(Upgrade(level=LEVEL))
 REPEAT_REQUEST: Final = encode_statements([])

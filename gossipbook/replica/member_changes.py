@@ -52,7 +52,7 @@ class Replace(Requestable):
 
 @dataclass(frozen=True, slots=True)
 class Demote(Requestable):
-    """Make a witness a plain member, which keeps its orders and funds. Needs protocol level 2."""
+    """Make a witness a plain member, which keeps its orders and funds."""
 
     key: PeerId
 

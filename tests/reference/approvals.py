@@ -85,4 +85,4 @@ def _is_statement(row: object) -> bool:
 def meaning_of(data: bytes) -> tuple:
     """Return all that any of the decoders finds, and the level from which that counts."""
     found = withdrawn_by(data), change_in(data), listing_in(data), statements_in(data)
-    return *found, data == bytes([0x82, 5, 2]), level_of(data) if any(found) else 1
+    return *found, level_of(data) if any(found) else 1

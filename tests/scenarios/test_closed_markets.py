@@ -13,6 +13,7 @@ import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import BUY, SELL
 from gossipbook.genesis import time_at
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.divergence.cuts import SealCuts
 from gossipbook.replica.market import MarketReplica
 
@@ -145,7 +146,7 @@ CORRUPTIONS = {
 def test_next_checkpoint_exposes_corruption_of_a_kept_engine(name, corrupted, monkeypatch):
     monkeypatch.setattr(MatchingEngine, "scrub", lambda engine, count: None)
     club = new_club()
-    club.approve(HOST, gb.Upgrade())
+    club._submit(HOST, (), NO_OP_APPROVAL)
     club.run_for(0.2)
     play_round(club, "MUG", seconds=600, max_open_orders=4)
     force_checkpoints(club)

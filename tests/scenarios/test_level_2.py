@@ -2,6 +2,7 @@
 
 import copy
 import pickle
+from collections import defaultdict
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from unittest.mock import patch
@@ -14,11 +15,12 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.cli.replay.tape import replay_tape
-from gossipbook.consensus import level_consent
 from gossipbook.encoding import encode
 from gossipbook.framework.interface import Submit
+from gossipbook.log.seal import FINAL, SKIP, Vote
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.sim import Cluster
+from gossipbook.sim.checkers import SealsAgree
 from gossipbook.storage.tape import write_tape
 
 pytestmark = pytest.mark.long
@@ -33,13 +35,17 @@ CAP = gb.ListMarket(CAPPED)
 
 def network(market=ONE, *, peers=4, witnesses=4, level=2, every=1_000):
     """Return a cluster with one seal."""
-    with nullcontext() if level == 2 else starting_at_level_1():
+    with rules_of(level):
         genesis = gb.Genesis("club", [market], checkpoint_every=every)
         cluster = Cluster(genesis, peers=peers, witnesses=witnesses, seed=1)
         cluster.run_for(2)
-    fill(cluster, 1)
+        fill(cluster, 1)
     assert levels(cluster) == {level}
     return cluster
+
+
+def rules_of(level):
+    return nullcontext() if level == 2 else starting_at_level_1()
 
 
 def fill(cluster, count):
@@ -76,57 +82,101 @@ def requested(peer):
 # ---------------------------------------------------------------- raising the level
 
 
-def test_new_network_reaches_level_2_although_its_witnesses_link_after_its_first_seals():
-    cluster = Cluster(gb.Genesis("club", [ONE]), peers=5, witnesses=4, seed=1, dialable=[4])
-    with patch.object(level_consent.LevelConsent, "has_quorum", False):  # no tunnel is open yet
-        cluster.run_for(2)
-        for _ in range(3):
-            fill(cluster, 1)
-    assert levels(cluster) == {1}
-    fill(cluster, 1)
-    cluster.run_for(3)
-    assert levels(cluster) == {2}
+@pytest.mark.parametrize("seed", range(4))
+def test_first_seal_has_the_current_rules_also_after_restarts_and_behind_nat(seed):
+    cluster = Cluster(gb.Genesis("club", [ONE]), peers=5, witnesses=4, seed=seed, dialable=[4])
+    cluster.run_for(0.5)
+    restart(cluster, seed)
+    cluster.peers[0].place(limit("buy", 1))
+    assert cluster.peers[0].final_seals[0].seal.level == 2
 
 
-def test_restarted_network_with_one_seal_is_not_taken_for_a_new_one():
-    cluster = network(peers=2, witnesses=1, level=1)
-    restart(cluster, 0)
-    assert levels(cluster) == {1}
+@pytest.mark.parametrize("witnesses", [1, 4])
+def test_first_approval_after_an_upgrade_is_judged_by_the_current_rules(witnesses):
+    cluster = network(witnesses=witnesses, level=1)
+    approve(cluster, range(min(witnesses, 3)), CAP)
+    assert (levels(cluster), cluster.genesis.markets) == ({2}, (CAPPED,))
     judge(cluster)
 
 
-def test_consent_outlasts_pruning_and_a_restart():
-    cluster = network(level=1, every=16)
-    approve(cluster, [1, 2], gb.Upgrade(level=2))
-    for _ in range(4):
-        fill(cluster, 16)
-    witness = cluster.peers[1]
-    assert witness.replica.logs[witness.peer_id].entries == []
-    restart(cluster, 1)
-    assert (levels(cluster), len(witness.upgrade.ready)) == ({1}, 2)
-    approve(cluster, [3], gb.Upgrade(level=2))
-    fill(cluster, 1)
-    assert levels(cluster) == {2}
-    judge(cluster)
-
-
-def test_level_1_refuses_the_new_changes_and_ignores_them_if_signed():
+@pytest.mark.parametrize("liar", range(4))
+def test_leader_cannot_keep_a_network_at_level_1(liar):
     cluster = network(level=1)
-    last = cluster.peers[3]
-    for change in (CAP, gb.Demote(last.peer_id)):
-        with pytest.raises(gb.UsageError, match="needs protocol level 2"):
-            cluster.approve(0, change)
-    with pytest.raises(gb.UsageError, match="needs protocol level 2"):
-        cluster.withdraw_approvals(0, "ONE")
-    approve(cluster, [0], HALT, gb.Admit(GUEST))
-    early = [7, GUEST], [8, b"ONE"], [9, last.peer_id], [4, CAPPED.fields(), 1]
-    for payload in (*map(encode, early), NO_OP_APPROVAL):
-        for index in QUORUM:
-            cluster._driver.give(cluster.peers[index], Submit(-1, (), payload))
-        cluster.run_for(1)
-    assert (levels(cluster), last.genesis.markets) == ({1}, (ONE,))
-    assert [pending.missing for pending in (*last.listings, *last.membership.proposals)] == [2, 2]
+    cluster.peers[liar].running.activation.upgraded = lambda seal, _: seal
+    cluster.peers[0].place(limit("buy", 1))
+    assert [final.seal.level for final in cluster.peers[0].final_seals] == [1, 2]
+
+
+def test_continuation_with_a_first_witness_has_the_current_rules():
+    cluster = Cluster(gb.Genesis("club", [ONE]), peers=1, witnesses=0, seed=1)
+    cluster.run_for(2)
+    fill(cluster, 1)
+    cluster.leave(0)
+    terms = cluster.genesis.changed(witnesses=[cluster.peers[0].peer_id])
+    cluster.restart(0, network=cluster.continue_network(0, terms))
+    cluster.run_for(10)
+    approve(cluster, [0], CAP)
+    assert cluster.genesis.markets == (CAPPED,)
+
+
+def test_seals_of_level_1_ignore_the_approvals_of_level_2():
+    with starting_at_level_1():
+        cluster = network(level=1)
+        last = cluster.peers[3]
+        approve(cluster, [0], HALT, gb.Admit(GUEST))
+        early = [7, GUEST], [8, b"ONE"], [9, last.peer_id], [4, CAPPED.fields(), 1], [5, 2]
+        for payload in (*map(encode, early), NO_OP_APPROVAL):
+            for index in QUORUM:
+                cluster._driver.give(cluster.peers[index], Submit(-1, (), payload))
+            cluster.run_for(1)
+        assert (levels(cluster), last.genesis.markets) == ({1}, (ONE,))
+        pending = (*last.listings, *last.membership.proposals)
+        assert [change.missing for change in pending] == [2, 2]
     judge(cluster)
+
+
+def stop_during_upgrade_seal_of_level_1(cluster, steps):
+    """Crash all witnesses this many events after the first has stored a vote for that seal."""
+    with starting_at_level_1():
+        cluster.run_for(2)
+        cluster.submit_nowait(0, [limit("buy", 1)])
+        while not any(peer.store.votes for peer in cluster.peers):
+            cluster.step()
+        for _ in range(steps):
+            cluster.step()
+        for peer in cluster.peers:
+            cluster.crash(peer.index)
+
+
+@pytest.mark.parametrize("returning", [QUORUM, (1, 2, 3), (0, 1, 2, 3)], ids=str)
+def test_stored_vote_for_level_1_neither_stalls_nor_is_contradicted(returning):
+    signed_by, first_levels = Vote.signed_by, set()
+    for steps in range(0, 60, 3):
+        values = defaultdict(set)
+
+        def recording(vote, *arguments, values=values):
+            values[vote.witness, vote.number, vote.view, vote.kind].add(vote.value)
+            return signed_by(vote, *arguments)
+
+        cluster = Cluster(gb.Genesis("club", [ONE]), peers=4, witnesses=4, seed=steps)
+        cluster.on_step(SealsAgree())
+        with patch.object(Vote, "signed_by", recording):
+            stop_during_upgrade_seal_of_level_1(cluster, steps)
+            stored = {vote for peer in cluster.peers for vote in peer.store.votes}
+            values.clear()  # a vote that the crash has lost was never sent
+            for vote in stored:
+                values[vote.witness, vote.number, vote.view, vote.kind].add(vote.value)
+            for index in returning:
+                cluster.restart(index)
+            cluster.run_for(5)
+            peer = cluster.peers[returning[0]]
+            assert peer.place(limit("sell", 9), deadline=15).state == "open"
+        assert peer.protocol_level == 2
+        first_levels.add(peer.final_seals[0].seal.level)
+        for (witness, number, view, kind), voted_for in values.items():
+            assert len(voted_for) == 1, "a witness has voted twice"
+            assert not (kind == FINAL and (witness, number, view, SKIP) in values)
+    assert first_levels == {1, 2}, "the old seal must be completed in some runs, and lost in others"
 
 
 # ---------------------------------------------------------------- halts
@@ -134,12 +184,13 @@ def test_level_1_refuses_the_new_changes_and_ignores_them_if_signed():
 
 @pytest.mark.parametrize(("level", "prevailing"), [(1, HOURS), (2, HALT)])
 def test_approval_from_before_a_halt_undoes_it_only_at_level_1(level, prevailing):
-    cluster = network(level=level)
-    cluster.partition({2})
-    approve(cluster, QUORUM, HOURS)
-    approve(cluster, [0, 1, 3], HALT)
-    cluster.heal()
-    cluster.run_for(10)
+    with rules_of(level):
+        cluster = network(level=level)
+        cluster.partition({2})
+        approve(cluster, QUORUM, HOURS)
+        approve(cluster, [0, 1, 3], HALT)
+        cluster.heal()
+        cluster.run_for(10)
     assert cluster.genesis.market("ONE") == prevailing.market
     judge(cluster)
 
@@ -280,9 +331,10 @@ def test_lowered_cap_cancels_nothing_and_rejects_only_orders_that_can_rest():
 def test_removal_forces_a_checkpoint_at_level_2_also_on_a_tape(level, tmp_path):
     cluster = network(peers=2, witnesses=2, level=level)
     peer, path = cluster.peers[0], tmp_path / "tape"
-    approve(cluster, [0, 1], gb.Remove(GUEST))
-    assert (peer.checkpoint is not None) == (level == 2)
-    fill(cluster, 1)
+    with rules_of(level):
+        approve(cluster, [0, 1], gb.Remove(GUEST))
+        assert (peer.checkpoint is not None) == (level == 2)
+        fill(cluster, 1)
     with path.open("wb") as file:
         entries = peer.replica.merged_entries()
         write_tape(file, peer.genesis, entries, seals=peer.final_seals, book_root=peer.root)
@@ -295,7 +347,8 @@ def test_removal_forces_a_checkpoint_at_level_2_also_on_a_tape(level, tmp_path):
 def test_checkpoint_repeats_unchanged_funds_only_at_level_1(level, tables):
     funded = gb.Market("ONE", funds={GUEST: gb.Funds(5, 500)})
     cluster = network(funded, peers=2, witnesses=1, level=level)
-    approve(cluster, [0], HALT, REOPEN, HALT)
+    with rules_of(level):
+        approve(cluster, [0], HALT, REOPEN, HALT)
     extension = cluster.peers[1].replica.checkpoints[-1].extension
     assert extension.encode().count(GUEST) == tables
     assert {market.funds for market in extension.revisions} == {funded.funds}

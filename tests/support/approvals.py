@@ -4,7 +4,6 @@ from dataclasses import astuple
 
 from gossipbook.replica import approval_payload
 from gossipbook.replica.approval_payload import LegacyListing, SignedListing, Statements, Withdrawal
-from gossipbook.replica.listing import Upgrade
 from gossipbook.replica.member_changes import MemberChange
 
 
@@ -23,4 +22,4 @@ def decoded_meaning(data: bytes) -> tuple:
         case _ if isinstance(payload, MemberChange):
             change = type(payload).__name__, *astuple(payload)
     level = approval_payload.level_of(payload)
-    return subject, change, listing, statements, payload == Upgrade(level=2), level
+    return subject, change, listing, statements, level

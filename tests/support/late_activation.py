@@ -5,8 +5,9 @@ Tests with real stores and released code are in ``tests/compatibility/released/`
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from typing import Any
+
+from support.levels import delay_activation
 
 from gossipbook.framework import interface
 from gossipbook.replica.replica import Replica
@@ -25,15 +26,8 @@ class FailingLedgerDriver(Driver):
         return super()._use_ledger(peer, request)
 
 
-def delay_readiness(peer: SimulatedPeer, *, until: Callable[[], bool]) -> None:
-    """Keep a running witness from being ready for the upgrade seal."""
-    activation = peer.running.activation
-    evaluate = activation._evaluate_readiness
-    activation._evaluate_readiness = lambda: until() and evaluate()
-
-
 class RollingUpgrade(Cluster):
-    """A cluster whose outdated peers are never ready for the upgrade seal."""
+    """A cluster whose outdated peers know no upgrade seal."""
 
     _driver_class = FailingLedgerDriver
 
@@ -55,7 +49,7 @@ class RollingUpgrade(Cluster):
         for peer in self.correct_peers:
             assert not peer.replica.is_upgraded
             self.outdated.add(peer.index)
-            delay_readiness(peer, until=lambda: False)
+            delay_activation(peer, until=lambda: False)
 
     def upgrade(self, index: int) -> None:
         """Restart an outdated peer with the current version."""
@@ -67,7 +61,7 @@ class RollingUpgrade(Cluster):
     def _start(self, peer: SimulatedPeer, contacts: list[int], **kwargs: Any) -> None:
         super()._start(peer, contacts, **kwargs)
         if peer.index in self.outdated:
-            delay_readiness(peer, until=lambda: False)
+            delay_activation(peer, until=lambda: False)
         if peer.correct:
             self._count_recoveries(peer)
 

@@ -1,8 +1,51 @@
-"""Lets a new network begin at protocol level 1, like one that release 0.5 has founded."""
+"""Lets witnesses make the history of an older release: at protocol level 1, or at level 0."""
 
+from collections.abc import Callable
 from unittest.mock import patch
 
+from gossipbook.consensus import activation
+from gossipbook.consensus.activation import Activation
+from gossipbook.log.seal import LEVEL
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 
-def starting_at_level_1(package="gossipbook"):
-    """Return a context in which witnesses consent to level 2 only after their operators."""
-    return patch(f"{package}.consensus.level_consent.FOUNDING_SEALS", 0)
+
+def starting_at_level_1():
+    """Return a context in which all witnesses know only level 1, as those of release 0.5."""
+    return patch.object(activation, "LEVEL", 1)
+
+
+def install_current_rules() -> None:
+    """End ``starting_at_level_1`` early, as if every witness had been upgraded."""
+    activation.LEVEL = LEVEL
+
+
+class _Outdated(Activation):
+    is_current: Callable[[], bool]
+
+    @property
+    def is_required(self):
+        return self.is_current() and super().is_required
+
+    @property
+    def is_due(self):
+        return self.is_current() and super().is_due
+
+    def accepts(self, seal, voting):
+        return self.is_current() and super().accepts(seal, voting)
+
+
+def delay_activation(peer, *, until: Callable[[], bool]) -> None:
+    """Keep a running witness from proposing and accepting upgrade seals, as one of release 0.3."""
+    peer.running.activation.__class__ = _Outdated
+    peer.running.activation.is_current = until
+
+
+def approving_at_level_0():
+    """Return a context in which a listing is signed before activation, as by release 0.15."""
+    return patch("gossipbook.protocol.approvals.needs_activation", lambda *_: False)
+
+
+async def first_seal(peer) -> None:
+    """Cause a new network's first seal, which activates it, and wait for that seal."""
+    await peer._driver.submit((), NO_OP_APPROVAL)
+    await peer._driver.waits.until(lambda: peer.protocol_level > 0)

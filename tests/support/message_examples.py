@@ -147,7 +147,9 @@ def upgraded() -> Replica:
 
     apply_seal(SEAL)
     plain = next_seal(START_MS + 5_000, 4, _ALICE, _BOB)
-    apply_seal(UpgradeSeal.of(plain, SEALED.network_id, *replica.pruned_history.digest_at(1)))
+    apply_seal(
+        UpgradeSeal.of(plain, SEALED.network_id, *replica.pruned_history.digest_at(1), level=1)
+    )
     apply_seal(next_seal(START_MS + 7_000, 5, _BOB))
     return replica
 

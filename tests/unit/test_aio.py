@@ -132,7 +132,6 @@ async def main(genesis: gb.Genesis, keypair: gb.Keypair, order: gb.LimitOrder) -
         assert_type(await peer.place([order]), list[gb.OrderResult])
         assert_type(await peer.book("TEA"), gb.Book)
         assert_type(await peer.ledger("TEA", 0, limit=10), gb.LedgerPage)
-        assert_type(await peer.upgrade(), gb.UpgradeStatus | None)
         assert_type(await peer.why_pending((await peer.listings())[0]), str)
         assert_type(await peer.root(), bytes)
         assert_type(await peer.caught_up(), bool)
@@ -511,7 +510,6 @@ async def test_listing_is_pending_with_a_reason_until_a_quorum_approves(
         await bob.call(lambda peer: until_in_trio(lambda: peer.listings, "Bob has the approval"))
         (listing,) = await bob.listings()
         assert await bob.why_pending(listing) == "it lacks 1 of the 2 approvals needed"
-        assert await bob.upgrade() == gb.UpgradeStatus(is_active=True, outdated=(), ready=())
         await bob.approve(gb.ListMarket(FINER_TEA))
         while not isinstance(await anext(events), gb.NetworkContinued):
             pass
@@ -548,7 +546,6 @@ async def test_approved_funds_and_trading_hours_take_effect(
 @asyncio_test
 async def test_network_without_witnesses_has_no_ledger_and_no_upgrade() -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
-        assert await peer.upgrade() is None
         with pytest.raises(gb.NoFinality):
             await peer.ledger("ONE")
 

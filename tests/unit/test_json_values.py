@@ -195,8 +195,6 @@ KEYS = {
     "expires previous_expires",
     "SyncProgress": "checkpoint received_bytes total_bytes",
     "Update": "market position undone events final final_position forgotten reasons",
-    "Upgrade": "type level",
-    "UpgradeStatus": "is_active outdated ready",
     "WitnessStatus": "peer_id problem away_since absence lacks_quorum",
 }
 """The keys of the records whose forms hold only their fields, and perhaps a type."""

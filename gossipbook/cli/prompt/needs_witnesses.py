@@ -24,7 +24,6 @@ REFUSED_COMMANDS = {
     ),
     **dict.fromkeys(("list", "halt", "reopen"), f"its markets are fixed; {_CONTINUE}"),
     "withdraw": f"no approval is pending; {_CONTINUE}",
-    "upgrade": f"it has no protocol level to raise; {_CONTINUE}",
 }
 """By command: what the lack of witnesses means for it, and the remedy."""
 

@@ -4,7 +4,7 @@ Release 0.4 knows only the first form, and skips a row without a reference. So l
 further payloads in the place of a symbol::
 
     [symbol, reference]      an anchor of that market's ledger
-    [base64(payload), b""]   the roster, the consent to a level, or the closed orders' expiries
+    [base64(payload), b""]   the roster, or the closed orders' expiries
 
 A release takes a payload that it does not know for an empty roster.
 """

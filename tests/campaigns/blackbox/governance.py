@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
-from math import inf
 from typing import NamedTuple
 
 import trio
@@ -20,11 +19,13 @@ from campaigns.blackbox.history import History, require
 from campaigns.blackbox.scenes import SCENES, Scenes, until
 from campaigns.blackbox.tap import Tap
 from hypothesis import strategies as st
+from support.levels import install_current_rules
 
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.testing.player import Player
 
 TRADING_AFTER_SCENES_S = 1.0
@@ -53,7 +54,7 @@ class Governance(NamedTuple):
     """What the witnesses do in one run."""
 
     levels: tuple[int, int] = (2, 2)
-    """The first level and the last. If both are 1, one approval is missing for the upgrade."""
+    """The first level and the last."""
     laggard: int = 0
     """The witness that comes late in scenes. No other one loses its votes or its seat."""
     outage: Outage | None = None
@@ -77,22 +78,21 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
     wiped = _wiped_witnesses(schedule)
     laggard = wiped[0] if wiped else random.randrange(schedule.witnesses)
     has_spare = schedule.witnesses >= 4
-    levels = random.choice([(1, 2)] * 4 + [(2, 2), (1, 1)])
+    levels = random.choice([(1, 2)] * 4 + [(2, 2)] * 2)
     others = random.sample(range(schedule.peers), random.choice((0, 0, 1, schedule.peers)))
     outage = Outage(
         tuple(sorted({laggard, *others})),
         after_hops=random.choice((0, 0.5, 1, 1.5, 2, 3)),
         store=random.choice(("kept", "lost")) if has_spare and len(others) < 2 else "kept",
     )
-    has_rules = levels[1] == 2
-    scenes = random.sample(SCENES, random.choice((0, 1, 2, 2))) if has_rules else ["late_answer"]
+    scenes = random.sample(SCENES, random.choice((0, 1, 2, 2)))
     has_one_link = schedule.witnesses == 1 and 0 not in (schedule.dialable or (0,))
     plan = Governance(
         levels,
         laggard,
         outage=outage if levels == (1, 2) and random.random() < 0.7 else None,
-        caps=random.choice([(1,), (3, 1), (1, 2), (1, None), (2,)]) if has_rules else (),
-        demotes=has_rules and schedule.witnesses > 1 and random.random() < 0.4,
+        caps=random.choice([(1,), (3, 1), (1, 2), (1, None), (2,)]),
+        demotes=schedule.witnesses > 1 and random.random() < 0.4,
         scenes=tuple(scene for scene in scenes if has_spare or scene == "removal"),
         restarts_in_scenes=random.random() < 0.4,
         clock_step_s=random.choice((0, -1, 0.5, 1.5)),
@@ -127,7 +127,6 @@ class GoverningPlayer(Player):
     ) -> None:
         super().__init__(*arguments, **options)
         self._plan, self._history, self._tap, self._counts = plan, history, tap, counts
-        self._approved_s: dict[gb.PeerId, float] = {}
 
     async def play(self) -> None:
         plan, history, cluster = self._plan, self._history, self._cluster
@@ -158,9 +157,6 @@ class GoverningPlayer(Player):
     async def _govern(self) -> None:
         plan, cluster = self._plan, self._cluster
         await trio.sleep(0 if plan.outage else 1.5)  # most schedules then begin their first fault
-        if plan.levels == (1, 1):
-            await self._approve_upgrade(cluster.peers[0].membership.quorum - 1)
-            return
         await self._upgrade()
         for cap in plan.caps:
             market = gb.Market(cluster.genesis.markets[0].symbol, max_open_orders=cap)
@@ -195,7 +191,7 @@ class GoverningPlayer(Player):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._upgrade)
             hop_s = sum(self._schedule.link.latency) / 2
-            await until(self._is_proposed, "a quorum raises the level", poll_s=hop_s / 2)
+            await until(self._is_proposed, "the level rises by itself", poll_s=hop_s / 2)
             await trio.sleep(outage.after_hops * hop_s)
             stores = dict.fromkeys(outage.peers, "kept") | {self._plan.laggard: outage.store}
             for index in outage.peers:
@@ -210,28 +206,23 @@ class GoverningPlayer(Player):
         return any(isinstance(seal, UpgradeSeal) and seal.level == 2 for seal in seals)
 
     async def _upgrade(self) -> None:
+        """Give the witnesses the current rules, which the next seal must bring in."""
+        install_current_rules()
         with trio.move_on_after(300):
             while all(peer.protocol_level < 2 for peer in self._cluster.members):
-                await self._approve_upgrade(len(self._cluster.peers))
+                for peer in self._cluster.members:  # the programs may be idle
+                    with suppress(gb.GossipbookError), trio.move_on_after(1):
+                        await peer._driver.submit((), NO_OP_APPROVAL)
                 await trio.sleep(0.1)
             return
-        require(False, "a quorum raises the level", f"{len(self._approved_s)} have approved")
-
-    async def _approve_upgrade(self, count: int) -> None:
-        """Approve at those of the first peers that can. Each does so once per store."""
-        for peer in self._cluster.peers[:count]:
-            approved_s = self._approved_s.get(peer.peer_id)
-            if approved_s is None or self._tap.wiped_s(peer.peer_id, after_s=approved_s) < inf:
-                with suppress(gb.GossipbookError), trio.move_on_after(1):
-                    await peer.approve(gb.Upgrade(level=2))
-                    self._approved_s[peer.peer_id] = trio.current_time()
+        require(False, "the level rises by itself", "not within 300 s")
 
     async def _await_level(self, level: int) -> None:
         def levels() -> set[int]:
             return {peer.protocol_level for peer in self._cluster.members}
 
         await until(lambda: min(levels()) >= level, "every peer reaches the level")
-        require(levels() == {level}, "only a quorum raises the level", f"{levels()}")
+        require(levels() == {level}, "the level is the expected one", f"{levels()}")
 
 
 def check_clocks(plan: Governance, peers: list[gb.Peer], counts: Counter[str]) -> None:

@@ -35,9 +35,13 @@ from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.merkle import hash_bytes
 from gossipbook.overlay.peer_exchange import MAX_PEERS, Peers
-from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.protocol.messages import encode_message
-from gossipbook.replica.approval_payload import CONSENT, REPEAT_REQUEST, Withdrawal, encode_change
+from gossipbook.replica.approval_payload import (
+    NO_OP_APPROVAL,
+    REPEAT_REQUEST,
+    Withdrawal,
+    encode_change,
+)
 from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.replica.statements import STATEMENTS_PER_ENTRY
 from gossipbook.sim.network import address_of
@@ -281,7 +285,7 @@ class Misstate(Brief):
 
 @dataclass(frozen=True, repr=False)
 class Usurp(Brief):
-    """The liar claims consent to level 2, and proposes an upgrade seal whenever it leads."""
+    """The liar proposes an upgrade seal whenever it leads."""
 
     at: str = "trade"
     level: int = 2
@@ -294,7 +298,6 @@ class Usurp(Brief):
         for liar in cluster.liars:
             liar.running.activation.upgraded = upgraded
             liar.running.activation.accepts = lambda *_: True
-            liar.running._peering.pings.announce(StatusFlag.WANTS_LEVEL, True, at_once=True)
         return 0
 
 
@@ -308,7 +311,7 @@ class Misgovern(Brief):
         keys = [peer.peer_id for peer in cluster.peers[: NEWCOMER + 1]]
         capped = gb.Market(MARKET, max_open_orders=1).fields()
         payloads = [
-            CONSENT,
+            NO_OP_APPROVAL,
             *[encode_change(gb.Demote(key), cluster.genesis) for key in keys],
             *[encode([4, capped, base]) for base in range(3)],
             *[Withdrawal(subject).encode() for subject in (*keys[2:], MARKET, "COFFEE")],

@@ -60,7 +60,7 @@ class World(Brief):
     """The honest peer that crashes and restarts."""
     store: Literal["kept", "lost"] = "kept"
     activates_late: bool = False
-    """Whether no witness is ready for the upgrade seal until the end of the step "restart". The
+    """Whether no witness accepts an upgrade seal until the end of the step "restart". The
     stores are then like those of a release without a ledger.
     """
     idle_s: int = 1
@@ -68,11 +68,9 @@ class World(Brief):
     lifts_bans: bool = True
     """Whether the ban for a rewritten frame ends at once, so that it hides no other rule."""
     level: Literal[1, 2] = 2
-    """The protocol level of the new network. A late activation begins at level 1 in any case."""
-    upgraders: int = 0
-    """How many of the honest witnesses 0 to 2 approve level 2 in the step "change". One is too few
-    even with the liar, and three suffice without it.
-    """
+    """The highest protocol level that the honest witnesses know at first."""
+    upgrades: bool = False
+    """Whether they get the current rules in the step "change"."""
     outage: Literal["kept", "lost"] | None = None
     """The store of an honest witness that crashes just after its first vote for that level."""
     motions: tuple[Literal["halt", "withdraw", "cap", "demote"], ...] = ()

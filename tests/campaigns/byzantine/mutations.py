@@ -19,7 +19,6 @@ MUTATIONS = {
 FLAGS = {
     "Ping.token": (
         "KNOWS_LEVEL",
-        "WANTS_LEVEL",
         "ONE_LINK",
         "CORRECTED_CLOCK",
         "IDLE",

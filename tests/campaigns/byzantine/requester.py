@@ -16,7 +16,6 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.approvals.stating import name_approval
 from gossipbook.replica.approval_payload import (
-    CONSENT,
     NO_OP_APPROVAL,
     Withdrawal,
     decode_statements,
@@ -224,7 +223,7 @@ async def asks_for_seats(run):
     changes = [gb.Admit(peer.peer_id, witness=True) for peer in (run.liar, run.host)]
     changes += [gb.Demote(peer.peer_id) for peer in run.witnesses]
     held = Statement(Kind.NAME, run.new_key(), Claim(9, b"eve"))
-    payloads = [*map(run.encode, changes), CONSENT, NO_OP_APPROVAL, encode_statements([held])]
+    payloads = [*map(run.encode, changes), NO_OP_APPROVAL, encode_statements([held])]
     await run.request([*payloads, run.draw.randbytes(20)] * 3, void_by=NO_SEATS)
 
 

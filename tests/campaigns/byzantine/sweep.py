@@ -236,13 +236,11 @@ def _late_activations():
 
 
 def _levels():
-    upgrading = World(level=1, upgraders=3)
-    yield Case(0, World(level=1, upgraders=1), acts=(Usurp(), Misgovern()))
+    upgrading = World(level=1, upgrades=True)
+    yield Case(0, upgrading, acts=(Usurp(), Misgovern("trade")))
     yield Case(0, World(motions=MOTIONS), acts=(Usurp(level=1), Misgovern()))
     yield Case(0, replace(upgrading, outage="kept"), (Rule("Votes", "withhold"),))
     yield Case(0, replace(upgrading, outage="lost", motions=("halt",)))
-    for flag in ("KNOWS_LEVEL", "WANTS_LEVEL"):
-        yield Case(0, upgrading, (Rule("Ping.token", flag),))
 
 
 def _long_runs():

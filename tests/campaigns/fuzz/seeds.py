@@ -52,7 +52,7 @@ from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import Seal, SealId, pack_votes
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.approval_payload import CONSENT, encode_listing
+from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.extension import MarketLedger
 from gossipbook.replica.revisions.market_table import Approval
 from gossipbook.storage.sqlite.cache_file import write_cache
@@ -300,7 +300,7 @@ def _local_metadata() -> Iterator[bytes]:
     anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
     for missed in _missed():
         yield encode([1, b"", closed, [3, 0, b"late"], encode([[missed], anchors])])
-    yield encode([1, b"", encode([[], [[b64encode(CONSENT), b""]]])])
+    yield encode([1, b"", encode([[], [[b64encode(encode([5, 2])), b""]]])])
 
 
 def _salvaged() -> Iterator[bytes]:

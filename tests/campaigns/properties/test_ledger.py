@@ -133,7 +133,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "a block's hash is not checked": ("sync.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
         "consensus.activation.Activation.accepts",
-        lambda activation, *_: activation.is_ready,
+        lambda activation, *_: not activation._replica.is_upgraded,
         13,
     ),
     "a second upgrade seal is accepted": (
@@ -142,8 +142,8 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         8,
     ),
     "dropped approvals are not repeated": (
-        "approvals.legacy_approvals.LegacyApprovals.after_step",
-        do_nothing,
+        "approvals.legacy_approvals.LegacyApprovals.to_sign",
+        lambda _: [],
         4,
     ),
     "there is no backfill": ("sync.backfill.Backfill.after_step", do_nothing, 2),

@@ -25,6 +25,7 @@ from oracles.repairs import is_intact
 from reference.replay import Replay
 from reference.revisions import LARGEST, POLICIES
 from support.late_activation import RollingUpgrade
+from support.levels import approving_at_level_0
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import (
@@ -114,10 +115,21 @@ class LedgerScenario(ChangingScenario):
         elif roll < 52 and peer.alive:
             self._read_ledger(peer)
         if cluster.outdated and random.below(3) == 0:
-            cluster.upgrade(random.choice(sorted(cluster.outdated)))
+            self._upgrade(cluster.peers[random.choice(sorted(cluster.outdated))])
         self._approve_listings(probability=40_000)
         self._submit_at_some()
         super().step()
+
+    def _upgrade(self, peer: SimulatedPeer) -> None:
+        """Upgrade a peer, whose store may hold approvals that it has signed at level 0."""
+        self.cluster.outdated.remove(peer.index)
+        if peer.alive:
+            with approving_at_level_0():
+                for market, tried in self.wanted.items():
+                    if self._try_to_approve(peer, gb.ListMarket(market)):
+                        tried.add(peer.index)
+            self.cluster.leave(peer.index)
+            self.cluster.restart(peer.index)
 
     def _go_offline(self, peer: SimulatedPeer) -> None:
         """Stop a peer with orders in flight, while the others pass several checkpoints."""
@@ -218,7 +230,7 @@ class LedgerScenario(ChangingScenario):
         try:
             self.cluster.approve(peer.index, change)
         except gb.UsageError:
-            return True
+            return not peer.replica.awaits_activation
         except gb.GossipbookError:
             return False
         self.listing_approvals.append((peer.index, change.market))

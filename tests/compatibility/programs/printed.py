@@ -111,7 +111,6 @@ alice  withdraw TWO
 alice  news
 """
 WITNESS_OFFLINE = """\
-alice  upgrade
 alice  buy 1 40
 alice  wait seconds 20
 alice  status

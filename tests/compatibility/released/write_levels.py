@@ -4,7 +4,7 @@
 
     guild   begins with a cap on open orders; of its three witnesses, one is demoted, and one has
             pending and withdrawn approvals -> capped-alice, and capped-bob
-    club    resumed from a store of release 0.5, whose only witness raises the level -> raised
+    club    resumed from a store of release 0.5, whose next seal raises the level -> raised
 """
 
 from __future__ import annotations
@@ -86,8 +86,6 @@ async def raise_level(scratch: Path) -> Desk:
         desk.client_ids.append(3_000)  # above those in the old store
         alice = await desk.open("alice", store=store, clock=clock_from(READ_AT_S - 300))
         assert alice.protocol_level == 1
-        await alice.approve(gb.Upgrade(level=2))
-        await trio.sleep(2)
         await alice.approve(gb.ListMarket(CAPPED))
         await trio.sleep(2)
         await desk.submit(alice, *[gb.LimitOrder("CAPPED", "sell", price=9, quantity=1)] * 3)

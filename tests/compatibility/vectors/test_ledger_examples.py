@@ -103,7 +103,7 @@ def test_vector_follows_specification(name: str) -> None:
 
 
 def test_ping_message_encodes_capability_flags_in_its_token_field() -> None:
-    token = ping_token(StatusFlag.LEDGER | StatusFlag.READY, 7)
+    token = ping_token(StatusFlag.LEDGER | 2, 7)
     assert encode_message(Ping(token, START_MS * 1_000)) == BLOCKS["ping-with-flags"]
     assert (flags_in(token), flags_in(7)) == (3, 0)
 

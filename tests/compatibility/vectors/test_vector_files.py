@@ -96,7 +96,9 @@ def revise(replica: Replica, market: Market) -> None:
     approval = witness.write(payload=encode_listing(market, genesis), kind=KIND_APPROVAL, hlc=1)
     replica.add([approval], local_ms=LATER_MS)
     seal = Seal.make(genesis.network_id, 1, NO_SEAL, 1, [SealedLog(witness.author, 1, approval.id)])
-    replica.seal(UpgradeSeal.of(seal, genesis.network_id, *replica.pruned_history.digest_at(0)))
+    replica.seal(
+        UpgradeSeal.of(seal, genesis.network_id, *replica.pruned_history.digest_at(0), level=1)
+    )
     replica.apply_pending(now_us=0, local_ms=LATER_MS, at_once=True)
 
 

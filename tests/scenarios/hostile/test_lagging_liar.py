@@ -13,7 +13,7 @@ CASE = Case(
         store="lost",
         lifts_bans=False,
         level=1,
-        upgraders=3,
+        upgrades=True,
         clock_step_s=0.3,
     ),
     (

@@ -164,12 +164,6 @@ def test_pruning_forgets_exactly_the_approvals_before_the_retained_log():
     assert log.first > 1
 
 
-def test_listing_is_no_consent_to_a_level():
-    cluster = cluster_of(2)
-    approve(cluster, [0], HALT)
-    assert not cluster.peers[0].running.own_approvals.has_consented
-
-
 def test_change_that_was_made_excuses_no_later_revision_after_a_restart():
     cluster = cluster_of(4)
     witness = cluster.peers[0]

@@ -4,7 +4,6 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
-from support.levels import starting_at_level_1
 from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
@@ -157,35 +156,6 @@ def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
     approve(cluster, [1, 2], HALT)
     cluster.run_for(1)
     assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("symbol", "changes"),
-    [
-        ("TEA", [listing(closes=LATER)]),
-        ("JAM", [funding(index, symbol="JAM") for index in range(3)]),
-    ],
-)
-@starting_at_level_1()
-def test_witnesses_are_told_if_their_outdated_approval_undoes_a_halt(symbol, changes):
-    cluster = cluster_of(4)
-    cluster.partition([2], [0, 1, 3, 4])
-    if symbol == "JAM":
-        approve(cluster, [3], changes[0])
-    approve(cluster, [0, 1, 2], *changes)
-    cluster.run_for(4)
-    approve(cluster, [0, 1, 3], listing(symbol=symbol, closes=gb.HALTED))
-    cluster.run_for(4)
-    halted = cluster.peers[0].genesis.market(symbol)
-    assert halted.closes == gb.HALTED and not any(map(overruled, cluster.peers))
-    cluster.heal()
-    cluster.run_for(10)
-    assert tea(cluster, symbol).closes != gb.HALTED
-    reason = "an outdated listing has taken effect late, and has changed `closes`"
-    for peer in cluster.peers[:2]:
-        assert overruled(peer) == [reason]
-        assert gb.ListingOverruled(halted, reason) in peer.events
 
 
 @pytest.mark.parametrize("witnesses", [1, 4])

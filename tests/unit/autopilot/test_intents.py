@@ -46,11 +46,11 @@ async def test_volunteer_without_a_seat_hosts_and_each_call_returns_with_its_eff
         assert seated(cluster) == [*range(seats)]
 
 
-async def test_seats_and_the_level_stay_with_the_witnesses():
+async def test_seats_stay_with_the_witnesses():
     async with club(2) as cluster:
         ann, bob = cluster.peers
         promotion = gb.Admit(bob.peer_id, witness=True)
-        for change in promotion, gb.Demote(ann.peer_id), gb.Upgrade(level=2):
+        for change in promotion, gb.Demote(ann.peer_id):
             with pytest.raises(gb.UsageError, match="is not a witness"):
                 await bob.approve(change)
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 from reference.authors import TestAuthor, at, buy, sell
-from support.late_activation import delay_readiness
+from support.levels import approving_at_level_0, delay_activation
 from support.repetition import repeated
 from support.scenario import limit
 
@@ -23,8 +23,7 @@ from gossipbook.framework.interface import Send
 from gossipbook.genesis import time_at
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
-from gossipbook.log.seal import ACCEPT, Seal, UpgradeSeal, Vote
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.log.seal import ACCEPT, LEVEL, Seal, UpgradeSeal, Vote
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
@@ -39,8 +38,8 @@ MEMBER = 4
 
 
 class LateCluster(Cluster):
-    """A cluster of four witnesses and one other peer, before activation. No witness is ready until
-    ``make_ready``.
+    """A cluster of four witnesses and one other peer, before activation. No witness knows upgrade
+    seals until ``make_ready``.
 
     Peer 0 has sold 5 lots to peer 1, and that trade is pruned.
     """
@@ -62,7 +61,7 @@ class LateCluster(Cluster):
 
     def _start(self, peer: SimulatedPeer, contacts: list[int], **options: Any) -> None:
         super()._start(peer, contacts, **options)
-        delay_readiness(peer, until=lambda: peer.index in self.ready)
+        delay_activation(peer, until=lambda: peer.index in self.ready)
 
     def _transmit(self, peer: SimulatedPeer, send: Send) -> None:
         kind = SentMessage(0, 0, 0, (), send.data).kind
@@ -141,7 +140,7 @@ def seconds_for_trades(cluster: LateCluster, count: int) -> float:
     return cluster.now - began_s
 
 
-# ---------------------------------------------------------------- readiness
+# ---------------------------------------------------------------- the upgrade seal
 
 
 def test_new_network_activates_upgrade_with_its_first_seal() -> None:
@@ -154,26 +153,11 @@ def test_new_network_activates_upgrade_with_its_first_seal() -> None:
     assert kinds == [True, False]
 
 
-def test_member_that_poses_as_release_0_5_is_refused_and_delays_nothing() -> None:
-    cluster = Cluster(GENESIS, peers=5, witnesses=4)
-    witness, poser = cluster.peers[0], cluster.peers[MEMBER]
-    poser.running._peering.pings.announce(StatusFlag.KNOWS_LEVEL, False, at_once=False)
-    cluster.run_for(10)
-    witness.place([limit("buy"), limit("sell"), *FILLER])
-    assert witness.ledger("ONE").first == 0 and witness.upgrade.is_active
-    refusals = [event for event in witness.events if isinstance(event, gb.DialRefused)]
-    assert len(refusals) == len(set(refusals)) > 0, "each address is reported once"
-    assert "only to 0.6 or newer. Upgrade that peer" in refusals[0].reason
-    assert poser.finality.seal == 0
-
-
 @pytest.mark.parametrize("adversary", repeated(range(4)))
-@pytest.mark.parametrize("claims_readiness", [False, True])
-def test_plain_first_seal_is_refused(adversary: int, claims_readiness: bool) -> None:
+def test_plain_first_seal_is_refused(adversary: int) -> None:
     """It would end at a checkpoint, and the ledger would begin after its trade."""
     cluster = Cluster(GENESIS, peers=5, witnesses=4)
     cluster.peers[adversary].running.activation.upgraded = lambda seal, _: seal
-    delay_readiness(cluster.peers[adversary], until=lambda: claims_readiness)
     cluster.run_for(1)
     cluster.peers[MEMBER].place([limit("buy"), limit("sell"), *FILLER])
     cluster.run_for(1)
@@ -196,23 +180,14 @@ def test_first_seal_is_the_upgrade_seal_after_many_failed_views() -> None:
     assert len(cluster.peers[0].ledger("ONE", 0)) == 1
 
 
-def test_first_seal_is_plain_if_a_needed_witness_is_not_ready() -> None:
-    cluster = Cluster(GENESIS, peers=2, witnesses=2)
-    delay_readiness(cluster.peers[1], until=lambda: False)
-    cluster.run_for(1)
-    assert cluster.peers[0].place(limit(), deadline=10).state == "open"
-    assert not cluster.peers[0].upgrade.is_active
-
-
 @pytest.mark.long
 def test_activation_needs_a_quorum_of_ready_witnesses() -> None:
     cluster = LateCluster()
     cluster.make_ready([0, 1])
     cluster.trade()
     assert not cluster.active
-    assert set(cluster.peers[2].upgrade.ready) == {peer.peer_id for peer in cluster.peers[:2]}
     cluster.make_ready([2])
-    cluster.run_until_active(3)
+    cluster.run_until_active(15)  # which includes the pause after a failed proposal
     cluster.check_settlement()
 
 
@@ -230,15 +205,15 @@ def test_leader_pauses_five_seconds_after_proposing_the_upgrade_seal() -> None:
 
 
 def test_pause_between_upgrade_proposals_doubles_up_to_a_minute() -> None:
-    cluster = Cluster(GENESIS, peers=1, witnesses=1)
-    cluster.run_for(1)
+    cluster = LateCluster()
+    cluster.make_ready([0])
     activation = cluster.peers[0].running.activation
     for pause_s in (5, 10, 20, 40, 60, 60):
         activation.note_vote(is_proposal=True)
         activation._outbox.now_us += pause_s * 1_000_000 - 1
-        assert not activation._may_propose
+        assert not activation.is_due
         activation._outbox.now_us += 1
-        assert activation._may_propose
+        assert activation.is_due
 
 
 # ---------------------------------------------------------------- dropped approvals
@@ -247,7 +222,8 @@ def test_pause_between_upgrade_proposals_doubles_up_to_a_minute() -> None:
 @pytest.mark.long
 def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
     cluster = LateCluster()
-    cluster.approve(3, gb.ListMarket(NEW))
+    with approving_at_level_0():
+        cluster.approve(3, gb.ListMarket(NEW))
     cluster.trade()
     cluster.leave(3)
     cluster.pass_checkpoints(4)
@@ -261,7 +237,8 @@ def test_approvals_of_an_offline_witness_survive_state_sync() -> None:
 def test_approval_dropped_before_the_upgrade_is_resubmitted_once() -> None:
     cluster = LateCluster()
     witness = cluster.peers[3]
-    cluster.approve(3, gb.ListMarket(FINER))
+    with approving_at_level_0():
+        cluster.approve(3, gb.ListMarket(FINER))
     cluster.trade()
     cluster.leave(3)
     cluster.pass_checkpoints(1)
@@ -277,16 +254,43 @@ def test_approval_dropped_before_the_upgrade_is_resubmitted_once() -> None:
     assert witness.replica.head(witness.peer_id).length == 2
 
 
+@pytest.mark.long
+def test_dropped_approval_survives_checkpoints_and_restarts_before_activation() -> None:
+    cluster = LateCluster()
+    with approving_at_level_0():
+        cluster.approve(3, gb.ListMarket(NEW))
+    for _ in range(3):
+        cluster.leave(3)
+        cluster.restart(3)
+        cluster.run_for(2)
+        cluster.pass_checkpoints(4)
+    cluster.make_ready(range(4))
+    cluster.run_until_active()
+    key = cluster.peers[3].peer_id
+    cluster.run_until(lambda: list(cluster.peers[0].listings) == [(NEW, (key,), 2)])
+
+
+@pytest.mark.long
+def test_approval_that_level_0_would_lose_is_refused_until_activation() -> None:
+    cluster = LateCluster()
+    for change in (gb.ListMarket(NEW), gb.Demote(cluster.peers[1].peer_id)):
+        with pytest.raises(gb.UsageError, match="not yet agreed on the positions"):
+            cluster.approve(0, change)
+    with pytest.raises(gb.UsageError, match="not yet agreed on the positions"):
+        cluster.withdraw_approvals(0, "ONE")
+    cluster.make_ready(range(4))
+    cluster.run_until_active()
+    cluster.approve(0, gb.ListMarket(NEW))
+
+
 # ---------------------------------------------------------------- Byzantine witnesses
 
 
 @pytest.mark.long
-def test_false_claim_of_upgrade_readiness_delays_only_a_few_seals() -> None:
-    """The false claim makes a quorum appear ready, but the witness rejects every upgrade seal."""
+def test_failing_upgrade_seals_delay_only_a_few_other_seals() -> None:
+    """Two witnesses reject every upgrade seal."""
     cluster = LateCluster()
     usual_s = seconds_for_trades(cluster, 10)
-    adversary = cluster.peers[3].running
-    adversary._peering.pings.announce(StatusFlag.READY, True, at_once=True)
     cluster.make_ready([0, 1])
     assert seconds_for_trades(cluster, 30) < 3 * usual_s + 8, "simulated seconds"
     assert not cluster.active
@@ -408,7 +412,7 @@ def test_reset_of_the_totals_is_stored_before_its_seal_is_committed() -> None:
     empty_totals = TradeTotals.beginning(genesis, latest.number, latest.state(genesis).time_ms)
     digest = digest_of(genesis, latest.number, empty_totals.encode())
     plain = Seal.make(genesis.network_id, sealed.number + 1, sealed.id, sealed.time_ms, ())
-    reset = UpgradeSeal.of(plain, genesis.network_id, latest.number, digest)
+    reset = UpgradeSeal.of(plain, genesis.network_id, latest.number, digest, LEVEL)
     assert peer.running.totals_download.obtain(reset)
     cluster.leave(MEMBER)
     cluster.restart(MEMBER)
@@ -445,7 +449,7 @@ def test_witness_keeps_the_totals_of_a_seal_that_it_voted_for(is_download_runnin
     engine, sealed = witness.running.consensus, witness.replica.sealed
     plain = Seal.make(network_id, sealed.number + 1, sealed.id, sealed.time_ms, ())
     longer, own = (
-        UpgradeSeal.of(plain, network_id, *peer.running.activation._totals_digest())
+        UpgradeSeal.of(plain, network_id, *peer.running.activation._totals_digest(), LEVEL)
         for peer in (cluster.peers[0], witness)
     )
     engine.voting.count(
@@ -534,7 +538,7 @@ def test_peer_joining_right_after_the_upgrade_downloads_positions() -> None:
     cluster.lost_kinds = {"SumsPart"}
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(2)
-    assert cluster.sent[newcomer.index, "GetSums"] and not newcomer.upgrade.is_active
+    assert cluster.sent[newcomer.index, "GetSums"] and not newcomer.replica.is_upgraded
     with pytest.raises(gb.PositionUnknown):
         newcomer.position("ONE")
     cluster.lost_kinds.clear()
@@ -578,7 +582,7 @@ def test_repeated_chunk_cannot_stall_the_download_of_positions(
     for _ in range(12):
         cluster.send_raw(adversary, link, encode_message(SumsPart(request.digest, 0, 2, b"x")))
         cluster.run_for(1)
-    assert newcomer.upgrade.is_active
+    assert newcomer.replica.is_upgraded
 
 
 # ---------------------------------------------------------------- restarts

@@ -121,7 +121,7 @@ def test_upgrade_seal_with_maximum_logs_and_proofs_fits_size_limit() -> None:
     logs = [SealedLog(PeerId(number.to_bytes(32)), largest, HEAD) for number in range(MAX_LOGS)]
     proofs = [number.to_bytes(MAX_PROOF_BYTES) for number in range(MAX_PROOFS)]
     seal = Seal.make(NETWORK, largest, NO_SEAL, largest, logs, proofs)
-    upgrade = UpgradeSeal.of(seal, NETWORK, largest, bytes(32))
+    upgrade = UpgradeSeal.of(seal, NETWORK, largest, bytes(32), level=1)
     assert Seal.decode(upgrade.encode(), NETWORK) == upgrade
 
 

@@ -4,6 +4,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
+from support.levels import first_seal
 from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.long
 @asynccontextmanager
 async def club(witnesses, peers):
     async with testing.open_cluster(GENESIS, peers=peers, witnesses=witnesses) as cluster:
-        await cluster.peers[0].approve(gb.Upgrade(), wait=True)
+        await first_seal(cluster.peers[0])
         with trio.fail_after(120):
             yield cluster
 
@@ -92,9 +93,9 @@ async def test_cut_off_witness_returns_only_for_permanent_changes_and_holds_its_
                 break
         cluster.partition({1})
         await until(lambda: not second.caught_up, "the cut is noticed", within_s=60)
-        async with waiting(second, REOPEN, gb.Remove(KEY), gb.Upgrade()) as made:
+        async with waiting(second, REOPEN, gb.Remove(KEY)) as made:
             await trio.sleep(4)
-            assert set(made) == {gb.Remove(KEY), gb.Upgrade()}
+            assert set(made) == {gb.Remove(KEY)}
         assert "to list TEA is waiting: this peer has not caught up" in caplog.text
         length = second.replica.head(second.peer_id).length
         await second.approve(request.change)

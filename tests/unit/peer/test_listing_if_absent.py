@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
+from support.levels import first_seal
 from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 
@@ -31,7 +32,7 @@ def pending_caps(peer):
 @asynccontextmanager
 async def club(witnesses, peers):
     async with testing.open_cluster(GENESIS, peers=peers, witnesses=witnesses) as cluster:
-        await cluster.peers[0].approve(gb.Upgrade(), wait=True)
+        await first_seal(cluster.peers[0])
         with trio.fail_after(120):
             yield cluster
 

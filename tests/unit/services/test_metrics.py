@@ -220,13 +220,11 @@ async def test_metrics_reflect_new_markets_and_smaller_tick_or_lot_sizes() -> No
 
     changes = gb.ListMarket(gb.Market("RUM", tick_size="5")), gb.ListMarket(FINER_TEA)
     async with gb.open_peers(CO_OP, 2, witnesses=2) as (alice, bob):
-        assert value(gauges(bob), "upgrade_active") == 0
         for change in changes:
             await alice.approve(change)
         await trio.sleep(2)
         assert markets() == [["TEA", "0.01", "1"], ["JAM", "1", "1"]]
         assert value(gauges(bob), "pending_listings") == 2
-        assert value(gauges(bob), "upgrade_active") == 1
         for change in changes:
             await bob.approve(change)
         await trio.sleep(2)

@@ -5,9 +5,11 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from support.lies import Club
@@ -29,15 +31,17 @@ SECOND = timedelta(seconds=1)
 
 
 @pytest.fixture(autouse=True)
-def activate(monkeypatch: pytest.MonkeyPatch) -> Callable[[gb.sim.Cluster], None]:
+def activate(request: pytest.FixtureRequest) -> Callable[[gb.sim.Cluster], None]:
     """Prevent activation until the returned function is called, which also waits for it."""
-    evaluate = Activation._evaluate_readiness
-    monkeypatch.setattr(Activation, "_evaluate_readiness", lambda _: False)
+    outdated = ExitStack()
+    for rule in ("is_required", "is_due"):
+        outdated.enter_context(patch.object(Activation, rule, False))
+    request.addfinalizer(outdated.close)
 
     def run(cluster: gb.sim.Cluster) -> None:
-        monkeypatch.setattr(Activation, "_evaluate_readiness", evaluate)
+        outdated.close()
         until_s = cluster.now + 30
-        while not all(peer.upgrade.is_active for peer in cluster.correct_peers):
+        while not all(peer.replica.is_upgraded for peer in cluster.correct_peers):
             assert cluster.now < until_s, "some peer has not activated"
             cluster.run_for(0.1)
 
@@ -152,7 +156,7 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
     club.lie(1, totals_download.GetSums, lambda request, _: requested.append(request.digest))
     first, second = b"a" * 32, b"b" * 32
     for digest in (first, first, second):
-        seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest)
+        seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest, level=1)
         assert not club.peers[1].running.totals_download.obtain(seal)
         club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
         club.run_for(0.1)
@@ -164,7 +168,7 @@ def test_lost_request_is_repeated_before_its_idle_link_is_given_up() -> None:
     club.run_for(30)
     sources: list[int] = []
     club.lie(1, totals_download.GetSums, lambda _, recipient: sources.append(recipient))
-    seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32)
+    seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32, level=1)
     club.peers[1].running.totals_download.obtain(seal)
     club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
     club.run_for(0.9)
@@ -180,7 +184,7 @@ def test_withheld_large_part_gets_its_allowance_only_from_a_sole_source(
     club.run_for(1)
     club.withhold(1, totals_download.GetSums)
     component = club.peers[1].running.totals_download
-    component.obtain(UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32))
+    component.obtain(UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32, level=1))
     club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
     club.run_for(0.1)
     source = dict(club.links_of(1))[component._download.link]

@@ -52,7 +52,6 @@ EXEMPT = {
 
 def networks(call):
     market = call(gb.Market, "TEA", 100, "0.25", "cancel-both", max_open_orders=9)
-    call(gb.Upgrade, level=2)
     call(market.amending, TEA, clear=["funds"])
     call(market.price_to_ticks, "200")
     call(market.round_price, 250, "sell")

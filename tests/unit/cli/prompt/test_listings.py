@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 from compatibility.released.stores import HERE, load_store
-from support.late_activation import delay_readiness
 from support.virtual_time import virtual_time
-from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
+from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, MARKETS, MEMBERS, desk, linked
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
@@ -131,45 +130,11 @@ async def test_trades_command_shows_a_trade_that_listings_have_pruned() -> None:
 # ------------------------------------------------------------------ the activation
 
 
-def upgrade_lines(lines: list[str]) -> list[str]:
-    return [line.removeprefix("upgrade").strip() for line in lines if line.startswith("upgrade")]
-
-
-async def test_new_network_has_no_upgrade_to_show_or_approve() -> None:
-    async with desk(ALICE, ALICE_DECIDES) as alice:
-        assert upgrade_lines(await alice.output("status")) == []
-        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
-        assert upgrade_lines(await alice.output("status")) == []
-        assert await alice.output("upgrade") == ["approved, and done: the upgrade is active"]
-
-
-async def test_status_and_upgrade_show_which_witnesses_are_ready() -> None:
-    genesis = GENESIS.changed(witnesses=[ALICE.peer_id, BOB.peer_id])
-    async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
-        is_bob_ready = trio.Event()
-        delay_readiness(bob.peer, until=is_bob_ready.is_set)
-        await alice.peer.place(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
-        await trio.sleep(1)
-        assert upgrade_lines(await bob.output("status")) == [
-            "not active yet; 1 of 2 witnesses needed are ready: alice"
-        ]
-        first = await alice.do("upgrade")
-        assert first.lines[1].text == "not active yet; 1 of 2 witnesses needed are ready: alice"
-        assert first.fields["upgrade"] == {
-            "active": False,
-            "level": 0,
-            "ready": [ALICE.peer_id.hex()],
-            "outdated": [],
-        }
-        is_bob_ready.set()
-        assert (await bob.output("upgrade"))[0] == "approved, and done: the upgrade is active"
-
-
-async def test_status_of_release_0_3_store_shows_the_pending_upgrade(tmp_path: Path) -> None:
+async def test_ledger_of_a_0_3_store_says_where_the_older_trades_are(
+    tmp_path: Path,
+) -> None:
     async with load_store(HERE / "0339918" / "archive.db.gz", tmp_path).opening() as peer:
-        status = await Session(peer).answer("status")
         ledger = await Session(peer).answer("ledger")
-    assert upgrade_lines([line.text for line in status.lines])[0].startswith("not active yet; ")
     assert "before the network's activation" in ledger.lines[0].text
 
 

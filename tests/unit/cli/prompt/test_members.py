@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from support.levels import starting_at_level_1
 from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, CAROL, FAST_LINK, GENESIS, MARKETS, MEMBERS, desk, linked
@@ -259,7 +258,7 @@ async def test_reducing_the_tick_size_keeps_the_other_market_settings() -> None:
         for witness in desks:
             answer = await witness.do("list BTC-USD tick 0.1")
         assert answer.fields["done"]
-        (market, _) = desks[0].peer.genesis.markets
+        (market, _) = witness.peer.genesis.markets
         assert market == gb.Market("BTC-USD", "0.1", "0.1")
 
 
@@ -312,13 +311,9 @@ async def test_command_in_a_notice_answers_only_its_request(
 
 
 @pytest.mark.long
-@starting_at_level_1()
-async def test_founder_raises_the_level_sets_a_cap_and_hands_over() -> None:
+async def test_founder_sets_a_cap_and_hands_over() -> None:
     genesis = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, witnesses=[ALICE.peer_id])
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
-        await alice.do("upgrade")
-        assert any("level 2 awaits `upgrade 2`" in line for line in await alice.output("status"))
-        assert (await alice.do("upgrade 2 force")).fields["upgrade"]["level"] == 2
         assert "  max-open-orders: no limit -> 1" in await alice.output(
             "list TEA max-open-orders 1"
         )

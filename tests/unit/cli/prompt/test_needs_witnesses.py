@@ -12,7 +12,7 @@ CLOSED = gb.Genesis("club", OPEN.markets, members=MEMBERS, witnesses=[])
 KEY = BOB.peer_id.hex()
 APPROVALS = [
     *(f"admit {KEY}", f"remove {KEY}", f"replace-key {KEY} {KEY}", f"demote {KEY}"),
-    *("withdraw TEA", "list MUG", "halt TEA", "reopen TEA", "upgrade"),
+    *("withdraw TEA", "list MUG", "halt TEA", "reopen TEA"),
 ]
 REFUSED = ["ledger", "invite", "revoke", *[line.split()[0] for line in APPROVALS]]
 
