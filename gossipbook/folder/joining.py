@@ -20,6 +20,7 @@ from gossipbook.peer.invitation import Invitation
 from gossipbook.peer.inviter import RETIRED
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.signing.first_state import FolderEvidence, FolderState, Start
+from gossipbook.transport.handshake import OtherRelease
 from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome
 from gossipbook.util.disk import write_file, writing
@@ -65,13 +66,13 @@ async def join(
 async def _come_back(member: Member, invitation: Invitation) -> Member:
     """Check that the invitation is to the folder's market, and get the inviter's checkpoint: to
     trust if the store is lost, and otherwise to fall back on. A member proceeds if the inviter does
-    not answer: other peers may.
+    not answer, or runs another release: other peers may do.
     """
     folder = member.folder
     try:
         with trio.fail_after(INVITER_S):
             reply = await _ask(invitation, member.keypair, network_id=member.genesis.network_id)
-    except (Unreachable, ConnectionLost, trio.TooSlowError):
+    except (Unreachable, ConnectionLost, OtherRelease, trio.TooSlowError):
         return member
     except RemoteError:
         return replace(member, has_met_stranger=True)
@@ -139,6 +140,11 @@ class Guest:
                     raise Unreachable(
                         f"{error}. It is busy, or takes no guests; check the address, and try again"
                     ) from None
+            except OtherRelease as error:
+                raise UsageError(
+                    f"cannot join at {self._invitation.address}: {error}. If the inviter restarts, "
+                    "ask for a new invitation"
+                ) from None
             except RemoteError as error:
                 raise UsageError(
                     f"cannot join at {self._invitation.address}: {error}. The invitation is "

@@ -1,24 +1,15 @@
-"""In-band capabilities: how a peer announces the messages that it understands.
-
-A transport need not report a version, and a peer bans the sender of an unknown message. So every
-``Ping`` carries flags in the high bits of its ``token`` field::
+"""Status flags: what a peer is doing or needs at present, as it announces in every ``Ping``::
 
     token = flags << 44 | mesh digest << 28 | counter
 
 A ping is among the first messages on a link and is repeated until answered, so a lost announcement
-needs no acknowledgement. Unknown flags are ignored. Send a message that the previous release lacks
-only over a link that ``has`` its flag.
+needs no acknowledgement. A flag is an unsigned claim, and holds until the link's next ping. Unknown
+flags are ignored.
 """
 
 from enum import IntFlag, unique
 
 from gossipbook.overlay.mesh import NO_MESH
-
-TOO_OLD = (
-    "it runs gossipbook 0.5 or older, and this release links only to 0.6 or newer. Upgrade that "
-    "peer, which keeps its data (docs/operations/upgrades.md)"
-)
-"""The reason for closing a link whose pings lack ``StatusFlag.KNOWS_LEVEL``."""
 
 _SHIFT = 44
 _MESH_SHIFT = 28
@@ -26,15 +17,7 @@ _MESH_SHIFT = 28
 
 @unique
 class StatusFlag(IntFlag):
-    """The feature and status flags that a peer announces in its pings."""
-
-    LEDGER = 1
-    """The peer understands the upgrade seal, the checkpoint format after it, and the ``GetBlock``
-    and ``Block`` messages.
-    """
-
-    SEEKING = 4
-    """The peer understands the NAT traversal messages ``Seeking`` and ``TunnelCall``."""
+    """The flags of a ping. All are clear until a link's first ping."""
 
     TUNNELS = 8
     """The peer's transport can open tunnels."""
@@ -60,14 +43,6 @@ class StatusFlag(IntFlag):
     reports, so a recovering witness must not count its report.
     """
 
-    FAST_SEALS = 512
-    """The peer's rate limit on votes does not cap the rate of seals."""
-
-    KNOWS_LEVEL = 1024
-    """The peer implements protocol level 2. Every link requires this flag. A later level is
-    announced separately (docs/design/changing_rules.md#changing-the-replicated-rules).
-    """
-
     ONE_LINK = 4096
     """The sender has too few links to outvote its own clock, and asks for the corrected time."""
 
@@ -89,12 +64,6 @@ class StatusFlag(IntFlag):
 
     VOLUNTEER = 131072
     """The sender runs the autopilot, has caught up, could vote, and is not stopping."""
-
-
-ALWAYS_SENT = (
-    StatusFlag.LEDGER | StatusFlag.SEEKING | StatusFlag.FAST_SEALS | StatusFlag.KNOWS_LEVEL
-)
-"""The flags of every ping. Release 0.6 tests all of them."""
 
 
 def ping_token(flags: int, counter: int, *, mesh: int = NO_MESH) -> int:

@@ -4,7 +4,7 @@ Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
     inputs in, outputs out      driver.py, submissions.py, held_calls.py, stop_budget.py
-    the driver's network tasks  dialer.py, connections.py, forwarder.py
+    the driver's network tasks  dialer.py, connections.py, forwarder.py, other_releases.py
     the driver's disk tasks     writer.py, ledger_io.py, cache_keeper.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py, approving.py

@@ -3,6 +3,9 @@
 A frame is sent immediately, unless the connection's buffer is full. Then frames wait in a queue.
 When the queue exceeds 1 MiB, messages that push new log entries are dropped; anti-entropy delivers
 those entries later. Above 16 MiB the link is closed, because the remote peer is not reading.
+
+A frame is one byte with the link version, followed by the message. A transport need not compare
+versions, and may lose any frame, so no greeting could keep two releases from reading each other.
 """
 
 import logging
@@ -14,14 +17,24 @@ import trio
 
 from gossipbook.errors import ConnectionLost, RemoteError
 from gossipbook.framework import interface
-from gossipbook.framework.interface import PUBLIC, Address, LinkId
+from gossipbook.framework.interface import (
+    LINK_VERSION,
+    OTHER_RELEASE,
+    PUBLIC,
+    Address,
+    FailureCause,
+    LinkId,
+)
 from gossipbook.identity import PeerId, short
 from gossipbook.overlay.flow_control import slowest_round_trip_us
 from gossipbook.peer.event_log import EventLog
+from gossipbook.peer.other_releases import OtherReleases
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Connection
 
 log = logging.getLogger("gossipbook.links")
+
+FRAME_PREFIX = bytes([LINK_VERSION])
 
 DROP_PUSHES_ABOVE_BYTES = 1024 * 1024
 GIVE_UP_ABOVE_BYTES = 16 * 1024 * 1024
@@ -62,6 +75,7 @@ class _Link:
     drop_reason: str = ""
     lost_because: str = "the connection closed"
     violation: bool = False
+    cause: FailureCause | None = None
     wake: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
 
 
@@ -76,12 +90,14 @@ class Connections:
         protocol: GossipProtocol,
         give: Callable[[interface.Input], None],
         event_log: EventLog,
+        other_releases: OtherReleases,
     ) -> None:
         self.queue_drops = 0
         """The number of pushed messages that were dropped because a send queue was full."""
         self._protocol = protocol
         self._give = give
         self._event_log = event_log
+        self._other_releases = other_releases
         self._links: dict[LinkId, _Link] = {}
         self._next_link = 1
         self._flushing: dict[_Link, None] = {}  # closing links that are still sending their queues
@@ -97,16 +113,17 @@ class Connections:
         link = self._links.get(send.link)
         if link is None or link.closing:
             return
+        frame = FRAME_PREFIX + send.data
         if not link.is_full:
-            link.is_full = not link.connection.send_now((send.data,))
+            link.is_full = not link.connection.send_now((frame,))
             if link.is_full:
                 link.wake.unpark_all()
             return
         if send.droppable and link.queued_bytes > DROP_PUSHES_ABOVE_BYTES:
             self.queue_drops += 1
             return
-        link.outgoing.append(send.data)
-        link.queued_bytes += len(send.data)
+        link.outgoing.append(frame)
+        link.queued_bytes += len(frame)
         if link.queued_bytes > GIVE_UP_ABOVE_BYTES or self._exceeds_total_limit(link):
             link.lost_because = f"it has not read the last {link.queued_bytes:,} bytes"
             link.scope.cancel()  # LinkDown follows
@@ -170,8 +187,11 @@ class Connections:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + FAREWELL_S):
                 await connection.aclose()
             self._flushing.pop(link, None)
+        if link.cause is FailureCause.OTHER_RELEASE:
+            place = f"peer {short(connection.peer_id)}"
+            self._other_releases.report(interface.shown(address) if dialled and address else place)
         if self._links.pop(link_id, None) is not None:
-            self._give(interface.LinkDown(link_id, link.lost_because, link.violation))
+            self._give(interface.LinkDown(link_id, link.lost_because, link.violation, link.cause))
 
     async def _send_frames(self, link: _Link) -> None:
         """Send queued frames until the link is closing and its queue is empty."""
@@ -195,7 +215,11 @@ class Connections:
             while not link.closing:
                 turn_began_us = None
                 for frame in await _receive(link.connection):
-                    self._give(interface.Received(link_id, frame))
+                    if frame[:1] != FRAME_PREFIX:
+                        link.lost_because, link.cause = OTHER_RELEASE, FailureCause.OTHER_RELEASE
+                        scope.cancel()
+                        return
+                    self._give(interface.Received(link_id, frame[1:]))
                     now_us = self._protocol.now_us
                     if turn_began_us is None:
                         turn_began_us = now_us

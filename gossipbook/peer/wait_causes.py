@@ -21,11 +21,12 @@ import trio
 from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
 from gossipbook.framework.events import ClockSkew
-from gossipbook.framework.interface import shown
+from gossipbook.framework.interface import OTHER_RELEASE, shown
 from gossipbook.genesis.differences import spelling
 from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
+from gossipbook.peer.other_releases import QUIET_S
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.waiting import NOTICE_S, Call, Cause
 from gossipbook.peer_status import entries_ahead_and_behind
@@ -150,6 +151,8 @@ class WaitCauses:
         protocol = self._protocol
         problems = dial_problems(protocol.address_book, (), MAX_ADDRESSES_IN_ERROR)
         parts = [*problems] or [self._lack_of_addresses()]
+        if not any(OTHER_RELEASE in problem for problem in problems):  # it may have dialled us
+            parts += map(str, self._driver.other_releases.refusals(within_s=QUIET_S)[:1])
         if protocol.sole_witness.is_this_peer:
             remedy = "Have the other members start their peers"
         else:

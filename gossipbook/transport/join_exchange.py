@@ -3,6 +3,7 @@
 The connection ends with the reply, and never becomes a link.
 """
 
+from collections.abc import Callable
 from secrets import token_bytes
 from ssl import SSLError
 from typing import Protocol
@@ -10,16 +11,17 @@ from typing import Protocol
 import trio
 
 from gossipbook.errors import ConnectionLost, ProtocolViolation, Unreachable
+from gossipbook.framework.interface import OTHER_RELEASE
 from gossipbook.identity import Keypair
 from gossipbook.transport.address import HostPort
 from gossipbook.transport.certificate import dialler_context
 from gossipbook.transport.framing import FrameReader
-from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES, Transcript
+from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES, OtherRelease, Transcript
 from gossipbook.transport.join_frames import (
     GUEST,
     INVITER,
-    LEVEL_MARK,
     MAX_REPLY_BYTES,
+    NONCE_PREFIX,
     WRONG_PIN,
     Identity,
     Knock,
@@ -35,10 +37,6 @@ from gossipbook.transport.tls_stream import TlsStream, next_frame, send_frames
 TIMEOUT_S = 20.0
 """The guest's timeout for one exchange. It exceeds that of the inviter's side."""
 
-GUEST_TOO_OLD = Refusal(
-    "this market needs gossipbook 0.6 or newer; upgrade gossipbook, and repeat the command"
-)
-
 
 class GuestHandler(Protocol):
     """Decides the reply to a guest that has proven its key."""
@@ -52,8 +50,8 @@ async def ask_inviter(
 ) -> Reply:
     """Send a request to the inviter whose key begins with ``pin``, and return its reply.
 
-    Raises Unreachable if nobody answers, ConnectionLost if the exchange is cut short, and
-    RemoteError if the other end is not the inviter.
+    Raises Unreachable if nobody answers, ConnectionLost if the exchange is cut short,
+    OtherRelease, and any other RemoteError if the other end is not the inviter.
     """
     with trio.move_on_after(TIMEOUT_S):
         tls = TlsStream(await connect(address), dialler_context())
@@ -76,7 +74,7 @@ async def ask_inviter(
 
 async def _verify_inviter(tls: TlsStream, reader: FrameReader, pin: bytes) -> Transcript:
     """Have the other end prove that it has the pinned key, and return the signed transcript."""
-    knock = encode_frame(Knock(pin, LEVEL_MARK + token_bytes(NONCE_BYTES - len(LEVEL_MARK))))
+    knock = encode_frame(Knock(pin, _new_nonce()))
     await send_frames(tls, knock)
     answer = await next_frame(tls, reader)
     identity = None if answer == WRONG_PIN else decode_frame(answer)
@@ -84,6 +82,8 @@ async def _verify_inviter(tls: TlsStream, reader: FrameReader, pin: bytes) -> Tr
         raise ProtocolViolation("the peer at that address did not issue this invitation")
     transcript = Transcript(tls.certificate, knock, identity.key + identity.nonce)
     transcript.check(INVITER, identity.key, identity.signature)
+    if not identity.nonce.startswith(NONCE_PREFIX):
+        raise OtherRelease
     return transcript
 
 
@@ -96,6 +96,7 @@ async def answer_guest(
     certificate: bytes,
     keypair: Keypair,
     source: str,
+    on_other_release: Callable[[], None],
 ) -> None:
     """Run the inviter's side after its first frame, ``knock``. Raises RemoteError, and the errors
     of a broken connection.
@@ -104,13 +105,19 @@ async def answer_guest(
     if not (isinstance(first, Knock) and keypair.peer_id.startswith(first.pin)):
         await send_frames(tls, WRONG_PIN)  # a stranger does not even learn our key
         raise ProtocolViolation("the guest has an invitation from another key")
-    nonce = token_bytes(NONCE_BYTES)
+    can_link = first.nonce.startswith(NONCE_PREFIX)
+    if not can_link:
+        on_other_release()  # now, since the guest may hang up when it sees our nonce
+    nonce = _new_nonce()
     transcript = Transcript(certificate, knock, keypair.peer_id + nonce)
     identity = Identity(keypair.peer_id, nonce, transcript.prove(INVITER, keypair))
     await send_frames(tls, encode_frame(identity))
     if not isinstance(request := decode_frame(await next_frame(tls, reader)), Request):
         raise ProtocolViolation("the guest's second frame is not a request")
     transcript.check(GUEST, request.key, request.signature)
-    is_current = first.nonce.startswith(LEVEL_MARK)
-    reply = await handler.answer(request, source) if is_current else GUEST_TOO_OLD
+    reply = await handler.answer(request, source) if can_link else Refusal(OTHER_RELEASE)
     await send_frames(tls, encode_frame(reply))
+
+
+def _new_nonce() -> bytes:
+    return NONCE_PREFIX + token_bytes(NONCE_BYTES - len(NONCE_PREFIX))

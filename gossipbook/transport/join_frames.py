@@ -17,6 +17,7 @@ from typing import Final, TypeAlias
 
 from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
+from gossipbook.framework.interface import LINK_VERSION
 from gossipbook.genesis.file import MAX_FILE_BYTES
 from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES
@@ -33,8 +34,10 @@ INVITER: Final = b"\x03"
 
 WRONG_PIN: Final = encode([4])
 
-LEVEL_MARK: Final = b"level 2"
-"""The beginning of a guest's nonce. Guests of release 0.5 lack it, and are refused."""
+NONCE_PREFIX: Final = f"link {LINK_VERSION}:".encode()
+"""The beginning of both nonces, so that nobody is admitted who could not link afterwards. It is no
+field of its own, because every release must be able to decode the first two frames.
+"""
 
 
 @dataclass(frozen=True, slots=True)

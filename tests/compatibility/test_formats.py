@@ -11,7 +11,7 @@ from gossipbook import genesis, identity
 from gossipbook.book.order_types import ORDER_TYPES, RESTING_TYPES
 from gossipbook.book.payload import decode_payload
 from gossipbook.errors import EncodingError
-from gossipbook.framework.interface import LINK_VERSIONS
+from gossipbook.framework.interface import LINK_VERSION
 from gossipbook.storage import tape
 from gossipbook.storage.sqlite import ledger_file, schema
 
@@ -48,7 +48,7 @@ RELEASED = {
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.16.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
+    "0.16.0": Formats(3, 5, 8, "4", "4", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.
@@ -63,7 +63,7 @@ def test_code_writes_the_formats_listed_for_its_version() -> None:
     """
     assert Formats(
         genesis.RULES,
-        max(LINK_VERSIONS),
+        LINK_VERSION,
         schema.SCHEMA_VERSION,
         tape.MAGIC.decode().split()[-1],
         genesis.file.FILE_HEADS[-1].split()[-1],

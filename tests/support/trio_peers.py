@@ -13,6 +13,7 @@ from support.scenario import GENESIS
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost
+from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.protocol.messages import Message, decode_message, encode_message
 from gossipbook.transport.interface import Connection
 
@@ -153,9 +154,9 @@ class RawConnection:
     """Whether the peer has closed the connection."""
 
     async def send(self, *messages: Message | bytes) -> None:
-        """Send messages or raw frames."""
+        """Send messages, which may be encoded already."""
         frames = [item if isinstance(item, bytes) else encode_message(item) for item in messages]
-        await self.connection.send(frames)
+        await self.connection.send([FRAME_PREFIX + frame for frame in frames])
 
     def received_of(self, kind: type[Message]) -> list[Any]:
         return [message for message in self.received if isinstance(message, kind)]
@@ -164,7 +165,7 @@ class RawConnection:
         try:
             while True:
                 for frame in await self.connection.receive():
-                    self.received.append(decode_message(frame, max_size=len(frame)))
+                    self.received.append(decode_message(frame[1:], max_size=len(frame)))
         except ConnectionLost:
             self.hung_up = True
 

@@ -352,8 +352,8 @@ class Mistime(Brief):
 @dataclass(frozen=True, repr=False)
 class Misoffer(Brief):
     """The liar, one of several witnesses, reports its true clock in each pong, and offers a false
-    time in a second one. A split offer has the opposite error for every other peer, and a repeated
-    one has each error in turn. A leading offer replaces the pong, so that a peer with no other
+    time beside it. A split offer has the opposite error for every other peer, and a repeated
+    one has each error in turn. A leading offer replaces the clock, so that a peer with no other
     link follows it.
     """
 
@@ -366,7 +366,7 @@ class Misoffer(Brief):
         return 0
 
     def errors_s(self, recipient, random):
-        """Return the offers that follow one pong, as pairs of a delay and an error."""
+        """Return the offers that answer one ping, as pairs of a delay and an error."""
         return {
             "steady": [(0, self.by_s)],
             "leading": [(0, self.by_s)],

@@ -39,7 +39,6 @@ class Liar:
         self._malformed = set()  # the rules that have sent a malformed frame
         self._rewritten_by = {}  # the rules, by frame
         self._trickle_until_s = {}  # by link
-        self._answered = {}  # the token of the latest pong, by recipient
         # A message without fields needs no example.
         self._overheard = {
             kind.__name__: encode_message(kind()) for kind in NUMBERS if not kind._fields
@@ -76,17 +75,19 @@ class Liar:
         return encode_message(pong._replace(token=token, wall_us=pong.wall_us + error_us))
 
     def misoffer(self, frame, *, recipient, wall_us):
-        """Follow a pong with the false offers. Return pairs of a delay in seconds and a frame."""
+        """Put the false offers into a pong. Return pairs of a delay in seconds and a frame."""
         if self.false_offer is None or name_of(frame) != "Pong":
             return [(0, frame)]
         token = decode_message(frame, max_size=len(frame)).token & ~OFFER_BIT
-        if self._answered.get(recipient) == token:  # the true offer
-            return []
-        self._answered[recipient] = token
         self.has_mistimed = True
-        pongs = [] if self.false_offer.how == "leading" else [(0, Pong(token, wall_us))]
+        pongs = []
         for delay_s, error_s in self.false_offer.errors_s(recipient, self._random):
-            pongs.append((delay_s, Pong(token | OFFER_BIT, wall_us + round(error_s * 1e6))))
+            offer_us = wall_us + round(error_s * 1e6)
+            if self.false_offer.how == "leading":
+                pongs.append((delay_s, Pong(token | OFFER_BIT, offer_us)))
+            else:
+                pongs.append((delay_s, Pong(token, wall_us, offer_us)))
+        pongs = pongs or [(0, Pong(token, wall_us))]
         return [(delay_s, encode_message(pong)) for delay_s, pong in pongs]
 
     def replace_frame(self, frame, *, recipient, link, now_s):

@@ -18,7 +18,6 @@ MUTATIONS = {
 
 FLAGS = {
     "Ping.token": (
-        "KNOWS_LEVEL",
         "ONE_LINK",
         "CORRECTED_CLOCK",
         "IDLE",
@@ -28,7 +27,7 @@ FLAGS = {
     ),
     "Pong.token": ("ONE_LINK", "CORRECTED_CLOCK"),
 }
-"""Further mutations of the fields with capabilities. Each inverts the flag of its name."""
+"""Further mutations of the fields with status flags. Each inverts the flag of its name."""
 
 
 def mutations_of(path):

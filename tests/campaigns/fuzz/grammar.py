@@ -11,7 +11,7 @@ from itertools import starmap
 from typing import Any, TypeVar
 
 from campaigns.fuzz.draws import Draws
-from campaigns.fuzz.harness import CAPABILITY_SHIFT, LEVEL_BIT, Side
+from campaigns.fuzz.harness import FLAG_SHIFT, Side
 from campaigns.fuzz.pool import NOW_MS, Pool
 from reference.authors import fresh
 
@@ -45,10 +45,6 @@ ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
 
 T = TypeVar("T")
 
-LEDGER_BIT = int(StatusFlag.LEDGER) << CAPABILITY_SHIFT
-REQUIRED_BITS = LEDGER_BIT | LEVEL_BIT
-"""A peer closes a link whose ping lacks the flag of the level."""
-
 
 class Grammar:
     """Draws messages from one attacker to one honest peer."""
@@ -80,18 +76,14 @@ class Grammar:
             lambda: messages.Ids(
                 self._author(), some(lambda: (number(), self._bytes(32)), most=16)
             ),
-            lambda: messages.Ping(number() | REQUIRED_BITS, number()),
+            lambda: messages.Ping(number(), number()),
             lambda: messages.Pong(number(), number()),
             lambda: messages.Peers(some(lambda: (self._author(), self._address()))),
             lambda: messages.YourHead(
                 self.head()._replace(author=self.random.choice(self._everyone))
             ),
             lambda: messages.ForkProofs(self.proofs()),
-            lambda: (
-                messages.Goodbye()
-                if self.random.below(20) == 1
-                else messages.Ping(REQUIRED_BITS, 0)
-            ),
+            lambda: messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(0, 0),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
             lambda: messages.Seals(some(self._final, least=1, most=2)),
             lambda: messages.GetSeals(number(), has_lost_votes=self._coin()),
@@ -107,7 +99,7 @@ class Grammar:
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
             ),
             lambda: self.random.choice(about_links)(),
-            lambda: messages.Ping(self.random.below(8) << CAPABILITY_SHIFT | LEVEL_BIT, number()),
+            lambda: messages.Ping(self.random.below(8) << FLAG_SHIFT, number()),
             lambda: GetBlock(self.block().id),
             self.block,
         )
@@ -210,9 +202,8 @@ class Grammar:
         further draw would change the meaning of recorded scripts.
         """
         low = self.random.below(128)
-        is_outdated = low == 126
         flags = low | low % 8 << 11 | (StatusFlag.SLOW_DOWN.value if low >= 64 else 0)
-        return flags << CAPABILITY_SHIFT | (LEDGER_BIT if is_outdated else REQUIRED_BITS)
+        return flags << FLAG_SHIFT
 
     def block(self) -> Block:
         """Draw a ledger block, stored or invented, with correct, empty or wrong data."""

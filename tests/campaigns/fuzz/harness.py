@@ -39,7 +39,6 @@ from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import EntryId, decode_run
 from gossipbook.log.verification import Verifier
-from gossipbook.overlay.pings import Pong
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import Message, News, decode_message
@@ -56,9 +55,8 @@ VERIFIER = Verifier()
 RECENT_MESSAGES = 8
 """The number of recent messages that an attacker can reply to."""
 
-CAPABILITY_SHIFT = 44
-LEVEL_BIT = 1024 << CAPABILITY_SHIFT
-"""The bit of a ping's ``token`` field that every link requires (docs/reference/wire.md)."""
+FLAG_SHIFT = 44
+"""The place of the status flags in a ping's ``token`` field (docs/reference/wire.md)."""
 
 MAX_PIPE_FRAMES = 64
 """A full pipe drops further frames, as a slow link does."""
@@ -490,8 +488,6 @@ class Side(PeerView):
             self._check_news(message)
         elif isinstance(message, Block):
             self._check_served(message, remote)
-        elif isinstance(message, Pong):
-            assert message.token & LEVEL_BIT, "a ping without the level capability is answered"
         if remote.pipe is None:
             remote.received.append(message)
         else:

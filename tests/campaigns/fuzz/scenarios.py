@@ -19,12 +19,11 @@ MAIN, LATE, AHEAD, EARLY = range(4)
 RANDOM_SCRIPTS = 150
 
 # Indices into the message kinds of `Grammar`.
-_COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _CAPABILITIES = 2, 7, 11, 15, 17, 26
-_OUTDATED_PING = (25, 3, 126)  # the kinds about links, the last of them, and its flags
-_SLOW_DOWN_PING = (25, 3, 64)
+_COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _FLAGS = 2, 7, 11, 15, 17, 26
+_SLOW_DOWN_PING = (25, 3, 64)  # the kinds about links, the last of them, and its flags
 _ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
-# The count and the offset of second pongs. After another reply, both are read as idle steps.
+# The kind and the offset of an offer. After another reply, both are read as idle steps.
 _TWO_LATER_OFFERS, _NO_OFFER = 2 << 6 | 5 << 3, 2 << 3 | 1
 _SECOND, _MANY = 7, 7
 _HIGHEST, _ZERO = 4, (0, 0)  # numbers
@@ -48,7 +47,6 @@ def random_scripts() -> Iterator[bytes]:
 def scenarios() -> Iterator[bytes]:
     """Yield the fixed scenarios."""
     yield from offences()
-    yield opening(Kind.ATTACKER) + step("send_message", *_OUTDATED_PING, *_ZERO)
     yield from unequal_histories()
     yield from histories_that_meet()
     yield from claims_of_divergence()
@@ -152,12 +150,12 @@ def claims_of_a_checkpoint() -> Iterator[bytes]:
 
 
 def ledger_scenarios() -> Iterator[bytes]:
-    """Yield scripts in which an attacker, with or without the ledger capability, requests history
+    """Yield scripts in which an attacker, with or without a ping, requests history
     and is asked for blocks.
     """
     lose, read, flood = (step("use", 4, how) for how in range(3))
     start = opening(Kind.ATTACKER, LEDGER_SEEDS | Pace.ALL)
-    announce = step("send_message", _CAPABILITIES, 1, *_ZERO)
+    announce = step("send_message", _FLAGS, 1, *_ZERO)
     asking = step("send_message", _GET_SEALS, *_ZERO, 0) + step(
         "send_message", _GET_HANDOVERS, *_ZERO
     )
@@ -167,7 +165,7 @@ def ledger_scenarios() -> Iterator[bytes]:
         for true_none_or_forged in range(3):
             answer = step("answer", 0, true_none_or_forged)
             yield start + introduction + lose + read + step("wait", 0) + answer
-    yield start + step("send_message", _CAPABILITIES, 0, *_ZERO)
+    yield start + step("send_message", _FLAGS, 0, *_ZERO)
     yield start + flood + bytes([0, 0, 3])
     yield opening(Kind.ATTACKER, LEDGER_SEEDS) + flood + bytes([0, 0, 0])  # the disk stalls
 

@@ -356,15 +356,16 @@ class Script:
         return []
 
     def _pongs(self, token: int) -> list[Message]:
-        """Return a pong, and up to three second pongs with an offer. One byte decides all of that:
+        """Return a pong with no offer, with one, or with two that differ. One byte decides that:
         a further draw would change the meaning of recorded scripts.
         """
         rest, clock = divmod(self.draws.below(256), len(OFFSETS_US))
-        offer_count, offer = divmod(rest, len(OFFSETS_US))
+        kind, offer = divmod(rest, len(OFFSETS_US))
         wall_us = self.harness.epoch_us + self.harness.now_us
-        first = messages.Pong(token, wall_us + OFFSETS_US[clock])
-        second = messages.Pong(token | OFFER_BIT, wall_us + OFFSETS_US[offer])
-        return [first, *[second] * offer_count]
+        plain = messages.Pong(token, wall_us + OFFSETS_US[clock])
+        offering = plain._replace(offer_us=wall_us + OFFSETS_US[offer])
+        corrected = offering._replace(token=token | OFFER_BIT)
+        return [[plain], [offering], [corrected], [offering, corrected]][kind]
 
     def _some_log(self, author: PeerId) -> list[Entry]:
         if author in self.pool.logs:

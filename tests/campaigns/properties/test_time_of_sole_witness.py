@@ -177,18 +177,18 @@ def test_liar_moves_only_the_peers_that_have_no_other_link(
     drawn: Network, choice: int, by_s: int
 ) -> None:
     network = Network((0,) * len(drawn.offsets_s), drawn.links)
-    liar, honest = 1 + choice % (len(network.offsets_s) - 1), Pings._pong
+    liar, honest = 1 + choice % (len(network.offsets_s) - 1), Pings.answer
     run = Run(network, 0)
 
-    def pong(pings, link, token):
-        answer = honest(pings, link, token)
+    def answer(pings, link, ping):
         if pings._own_id != run.cluster.peers[liar].peer_id:
-            return answer
-        return Pong(
-            token | ping_token(StatusFlag.CORRECTED_CLOCK, 0), answer.wall_us + by_s * 10**6
-        )
+            return honest(pings, link, ping)
+        is_follower = pings._clock_sync.offers_time_to(link)
+        true_us = pings._offered_us(link) if is_follower else pings._outbox.now.wall_us
+        token = ping.token | ping_token(StatusFlag.CORRECTED_CLOCK, 0)
+        return pings._outbox.send(link.id, Pong(token, true_us + by_s * 10**6))
 
-    with patch.object(Pings, "_pong", pong):
+    with patch.object(Pings, "answer", answer):
         run.cluster.peers[0].place(limit())
         run.cluster.run_for(CALM_S)
         run.cluster.peers[0].place(limit())

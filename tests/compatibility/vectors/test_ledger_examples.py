@@ -82,7 +82,7 @@ def derived() -> dict[str, bytes]:
     origin, ledgers = [START_MS + 2_000, START_MS + 1_500], [[1, 2, root], [0, 0, b""]]
     extension = [1, [BBB], [[ALICE, FINER_AAA, AAA]], sums(4, b""), origin, ledgers]
     return {
-        "ping-with-flags": cbor2.dumps([8, 3 * 2**44 + 7, START_MS * 1_000]),
+        "ping-with-flags": cbor2.dumps([8, 24 * 2**44 + 7, START_MS * 1_000]),
         "GetBlock": cbor2.dumps([27, root[:32]]),
         "Block": cbor2.dumps([28, root[:32], block]),
         "new-market": cbor2.dumps([4, BBB, 0]),
@@ -102,10 +102,10 @@ def test_vector_follows_specification(name: str) -> None:
     assert BLOCKS[name] == derived()[name]
 
 
-def test_ping_message_encodes_capability_flags_in_its_token_field() -> None:
-    token = ping_token(StatusFlag.LEDGER | 2, 7)
+def test_ping_message_encodes_status_flags_in_its_token_field() -> None:
+    token = ping_token(StatusFlag.TUNNELS | StatusFlag.RELAY, 7)
     assert encode_message(Ping(token, START_MS * 1_000)) == BLOCKS["ping-with-flags"]
-    assert (flags_in(token), flags_in(7)) == (3, 0)
+    assert (flags_in(token), flags_in(7)) == (8 + 16, 0)
 
 
 def test_approvals_round_trip() -> None:

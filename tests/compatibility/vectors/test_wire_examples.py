@@ -43,6 +43,7 @@ from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
 from gossipbook.merkle import EMPTY_ROOT, MerkleTree
 from gossipbook.overlay.pings import Pong
+from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.replica.approval_payload import (
     LegacyListing,
@@ -311,8 +312,8 @@ def test_empty_tape_round_trips() -> None:
 
 
 def test_handshake_frames_round_trip_and_verify() -> None:
-    dialler = Hello(NETWORK, ALICE, b"\xd1" * 32, BOB, b":7000", (4,))
-    listener = Hello(NETWORK, BOB, b"\xd2" * 32, None, b"203.0.113.5:7000", (4,))
+    dialler = Hello(NETWORK, ALICE, b"\xd1" * 32, BOB, b":7000", (5,))
+    listener = Hello(NETWORK, BOB, b"\xd2" * 32, None, b"203.0.113.5:7000", (5,))
     for name, hello in (("dialler-hello", dialler), ("listener-hello", listener)):
         assert decode_hello(BLOCKS[name]) == hello
         assert hello.encode() == BLOCKS[name]
@@ -333,7 +334,7 @@ def test_handshake_frames_round_trip_and_verify() -> None:
 
 def test_tunnel_hello_frame_names_the_target_witness() -> None:
     data = BLOCKS["leg-hello"]
-    assert data == cbor2.dumps([0, [1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
+    assert data == cbor2.dumps([0, [5, 1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
     hello = decode_hello(data)
     assert hello.tunnel_target == BOB and hello.encode() == data
 
@@ -377,16 +378,18 @@ def test_message_vectors_contain_their_documented_values() -> None:
     assert BLOCKS["TunnelCall"] == cbor2.dumps([30, ALICE])
 
 
-@pytest.mark.parametrize("name", ["working-ping", "ping-with-flags", "Ping"])
-def test_only_the_working_ping_is_answered_and_keeps_its_link(name: str) -> None:
-    token = (1 + 4 + 512 + 1024) * 2**44 + 7
-    assert BLOCKS["working-ping"] == cbor2.dumps([8, token, START_MS * 1_000])
+@pytest.mark.parametrize(("name", "token"), [("Ping", 7), ("ping-with-flags", 24 * 2**44 + 7)])
+def test_ping_is_answered_and_keeps_its_link(name: str, token: int) -> None:
+    assert BLOCKS[name] == cbor2.dumps([8, token, START_MS * 1_000])
     peer = Peer()
     peer.link(LinkId(1), 2, b"bob", dialled=False)
     outputs = peer.handle(Received(LinkId(1), BLOCKS[name]))
-    answers = [pong.token for pong in sent_messages(outputs, Pong)]
-    bans = [drop.violation for drop in outputs_of(outputs, DropLink)]
-    assert (answers, bans) == (([token], []) if name == "working-ping" else ([], [False]))
+    assert [pong.token for pong in sent_messages(outputs, Pong)] == [token]
+    assert not outputs_of(outputs, DropLink)
+
+
+def test_frame_is_the_link_version_and_a_message() -> None:
+    assert BLOCKS["frame"] == b"\x05" + BLOCKS["Goodbye"] == FRAME_PREFIX + BLOCKS["Goodbye"]
 
 
 def test_messages_for_trade_totals_follow_the_specification() -> None:

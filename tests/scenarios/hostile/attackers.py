@@ -26,6 +26,7 @@ from gossipbook.book.payload import BUY, SELL, Placement, encode_payload
 from gossipbook.errors import ConnectionLost
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run, sign_entry
+from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.protocol.messages import Message, News, encode_message
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader, framed
@@ -92,7 +93,7 @@ class Attacker:
     async def send(self, *messages: Message | bytes) -> None:
         """Send messages or raw frames. Raises one of ``BROKEN`` if the peer has disconnected."""
         frames = [
-            message if isinstance(message, bytes) else encode_message(message)
+            message if isinstance(message, bytes) else FRAME_PREFIX + encode_message(message)
             for message in messages
         ]
         await self.stream.send_all(framed(frames))

@@ -6,6 +6,7 @@ import { decode, EMPTY, encode, join, need, pack, verify } from "./codec.mjs";
 
 const HOST = "127.0.0.1";
 const [DIALLER, LISTENER] = [0, 1];
+const VERSION = 5;
 const PROCESS = crypto.randomBytes(8);
 const framed = (bytes) => join(pack(bytes.length, 4), bytes);
 
@@ -17,9 +18,16 @@ async function* readFrames(socket) {
       const size = buffer.readUInt32BE();
       need(size <= 262144, "a frame is too long");
       if (buffer.length < 4 + size) break;
-      yield decode(buffer.subarray(4, 4 + size));
+      yield buffer.subarray(4, 4 + size);
       buffer = buffer.subarray(4 + size);
     }
+  }
+}
+
+async function* readMessages(frames) {
+  for await (const frame of frames) {
+    need(frame[0] === VERSION, "another link version");
+    yield decode(frame.subarray(1));
   }
 }
 
@@ -28,15 +36,17 @@ async function handshake(socket, role, certificate, { genesis, key }) {
   const frames = readFrames(socket);
   const send = (...item) => socket.write(framed(encode(item)));
   const receive = async (kind) => {
-    const { value } = await frames.next();
+    const { value: frame } = await frames.next();
+    const value = frame && decode(frame);
     need(value?.[0] === kind, value ? `refused for reason ${value[1]}` : "closed in the handshake");
     return value;
   };
-  const ours = [0, [4], genesis.id, key.id, join(PROCESS, crypto.randomBytes(24)), EMPTY, EMPTY];
+  const nonce = join(PROCESS, crypto.randomBytes(24));
+  const ours = [0, [VERSION], genesis.id, key.id, nonce, EMPTY, EMPTY];
   if (role === DIALLER) send(...ours);
   const theirs = await receive(0n);
   const [, versions, network, id] = theirs;
-  need(versions.includes(4n) && network.equals(genesis.id), "another network or version");
+  need(versions.join() === `${VERSION}` && network.equals(genesis.id), "another network or version");
   need(
     genesis.members.length === 0 || genesis.members.some((member) => member.equals(id)),
     "not a member",
@@ -52,7 +62,8 @@ async function handshake(socket, role, certificate, { genesis, key }) {
   }
   need(verify(id, signed(1 - role), (await receive(1n))[1]), "a bad proof");
   if (role === DIALLER) send(1, key.sign(signed(role)));
-  return { id, frames, send, socket };
+  const sendMessage = (...item) => socket.write(framed(join(pack(VERSION, 1), encode(item))));
+  return { id, messages: readMessages(frames), send: sendMessage, socket };
 }
 
 export async function dial(peer, port) {

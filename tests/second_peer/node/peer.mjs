@@ -10,7 +10,6 @@ const KINDS =
     " ",
   );
 const KIND = Object.fromEntries(KINDS.map((name, number) => [name, number]));
-const FLAGS = 1n + 4n + 512n + 1024n;
 const now = () => BigInt(Date.now());
 
 export function readNetworkFile(text) {
@@ -57,7 +56,7 @@ export class Peer {
     this.links.add(link);
     try {
       this.greet(link);
-      for await (const [kind, ...fields] of link.frames)
+      for await (const [kind, ...fields] of link.messages)
         this[`on${KINDS[kind]}`]?.(link, ...fields);
       this.closed.push("closed by the other side");
     } catch (error) {
@@ -72,7 +71,7 @@ export class Peer {
   }
 
   tick(link) {
-    link.send(KIND.Ping, (FLAGS << 44n) + (this.pings++ % 2n ** 28n), now() * 1000n);
+    link.send(KIND.Ping, this.pings++ % 2n ** 28n, now() * 1000n);
     this.compare(link);
   }
 
@@ -92,7 +91,7 @@ export class Peer {
   }
 
   onPing(link, token) {
-    link.send(KIND.Pong, token, now() * 1000n);
+    link.send(KIND.Pong, token, now() * 1000n, 0);
   }
 
   onCompare(link, root, _authors, _seal, _view, _latest, _first, cuts) {

@@ -16,7 +16,7 @@ def test_message_for_several_links_is_encoded_once():
     for link, message in enumerate([Ping(1, 2), Ping(1, 2), Pong(1, 2), Pong(1, 3)]):
         outbox.send(link, message)
     frames = [send.data.hex() for send in outbox.take()]
-    assert frames == ["83080102", "83080102", "83090102", "83090103"]
+    assert frames == ["83080102", "83080102", "8409010200", "8409010300"]
     assert len(encoded) == 3
 
 

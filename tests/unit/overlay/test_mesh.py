@@ -30,9 +30,9 @@ def sent_bytes(cluster):
 
 
 def test_ping_token_carries_flags_and_mesh_digest_even_with_large_counter():
-    token = ping_token(StatusFlag.LEDGER, (1 << 40) + 7, mesh=0xABCD)
-    assert token == (1 << 44) + (0xABCD << 28) + 7
-    assert (flags_in(token), mesh_in(token)) == (1, 0xABCD)
+    token = ping_token(StatusFlag.RELAY, (1 << 40) + 7, mesh=0xABCD)
+    assert token == (16 << 44) + (0xABCD << 28) + 7
+    assert (flags_in(token), mesh_in(token)) == (16, 0xABCD)
 
 
 def test_mesh_digest_depends_on_members_but_not_their_order():

@@ -16,9 +16,9 @@ def dropped(outputs):
     return [drop.link for drop in outputs_of(outputs, DropLink)]
 
 
-def announces(outputs, capability):
+def announces(outputs, flag):
     (greeting,) = sent_messages(outputs, Ping)
-    return bool(flags_in(greeting.token) & capability)
+    return bool(flags_in(greeting.token) & flag)
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from gossipbook.framework.interface import (
 )
 from gossipbook.genesis import Genesis
 from gossipbook.overlay.pings import Ping
-from gossipbook.overlay.status_flags import ALWAYS_SENT, StatusFlag, ping_token
+from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.overlay.tunnels import (
     HIGHER_KEY_WAITS_US,
     LONGEST_RETRY_US,
@@ -49,7 +49,7 @@ class Witness(Peer):
 
     def link_to_relay(self):
         self.handle(LinkUp(RELAY_LINK, RELAY, b"relay", dialled=True))
-        flags = ALWAYS_SENT | StatusFlag.RELAY
+        flags = StatusFlag.RELAY
         self.receive(RELAY_LINK, Ping(ping_token(flags, 1), 0))
 
     def receive_seeking(self, *, signer):

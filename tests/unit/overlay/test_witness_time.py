@@ -170,30 +170,29 @@ def test_stall_that_remains_names_a_clock(clocks_s, witnesses, quorum, topology)
 
 
 def test_offer_that_is_held_back_moves_no_time():
-    """A relay can delay a second pong, so that it seems to offer an earlier time."""
+    """A relay can delay a pong, so that it seems to offer an earlier time."""
     cluster = market([0, 0, 0], 3)
     peer = cluster.peers[0].running
     pings, outbox = peer._peering.pings, peer._outbox
     for link in peer.links:
-        link.trips.answered_sent_us = outbox.now_us - 6 * S
+        link.trips.sent(1, outbox.now_us - 6 * S)
         link.offer = ClockOffset()
-        pings._exchanges[link].offer_token = 1
     for link in peer.links:
-        pings.on_pong(link, Pong(1, outbox.now.wall_us - 6 * S))
+        assert pings.on_pong(link, Pong(1, outbox.now.wall_us, outbox.now.wall_us - 6 * S))
     assert abs(errors_s(cluster)[0]) < 0.1
 
 
-def test_witness_that_has_ceased_to_offer_is_presumed_to_agree():
+def test_offer_of_a_witness_that_has_ceased_to_offer_is_forgotten():
     cluster = market([0, 5], 2)
     (link,) = cluster.peers[0].running.links
     assert link.offer.offset_us is not None
-    with patch.object(Pings, "answer", answer_as_0_14):
+    with patch.object(Pings, "answer", answer_without_offer):
         cluster.run_for(10 * (OFFER_PONGS + 1))
     assert link.offer.offset_us is None
 
 
-def answer_as_0_14(pings, link, ping):
-    pings._outbox.send(link.id, pings._pong(link, ping.token))
+def answer_without_offer(pings, link, ping):
+    pings._outbox.send(link.id, Pong(ping.token, pings._outbox.now.wall_us))
 
 
 @pytest.mark.long

@@ -14,7 +14,7 @@ from support.trio_peers import all_linked, at_address, drain_events, keypair, li
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.protocol.messages import decode_message
+from gossipbook.protocol.messages import kind_of
 
 pytestmark = virtual_time
 
@@ -311,7 +311,7 @@ async def test_dialled_non_member_receives_no_orders() -> None:
         with trio.move_on_after(10), contextlib.suppress(gb.errors.ConnectionLost):
             while True:
                 frames += await connection.receive()
-        kinds = {type(decode_message(frame, max_size=len(frame))).__name__ for frame in frames}
+        kinds = {kind_of(frame[1:]).__name__ for frame in frames}
         assert kinds and "News" not in kinds
         assert alice.peers() == [], "it proved no admission and was disconnected"
 

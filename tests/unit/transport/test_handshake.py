@@ -16,11 +16,12 @@ from gossipbook.transport.handshake import (
     LISTENER,
     MAX_FRAME_BYTES,
     MAX_VERSIONS,
-    NO_COMMON_VERSION,
     NOT_A_MEMBER,
+    OTHER_VERSION,
     WRONG_NETWORK,
     Hello,
     KeyRefused,
+    OtherRelease,
     Transcript,
     check_hello,
     decode_hello,
@@ -40,7 +41,7 @@ BYTES_32 = b"\x58\x20"
 """The CBOR header of a 32-byte string."""
 
 
-FIELDS = [0, [4], OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1"]
+FIELDS = [0, [5], OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1"]
 SIGNATURE = bytes(range(64))
 
 
@@ -50,7 +51,7 @@ SIGNATURE = bytes(range(64))
         (
             HELLO.encode(),
             b"\x87\x00"  # an array of seven, the first a 0
-            b"\x81\x04"  # versions: [4]
+            b"\x81\x05"  # versions: [5]
             + b"".join(BYTES_32 + field for field in FIELDS[2:6])
             + b"\x43h:1",
         ),
@@ -144,18 +145,15 @@ def test_member_of_same_network_is_admitted() -> None:
             ProtocolViolation,
             f"{MALLORY.peer_id.hex()[:8]} is not a member of 'closed'",
         ),
-        (
-            Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(1, 2, 3)),
-            NO_COMMON_VERSION,
-            ProtocolViolation,
-            "the remote peer runs an older release of gossipbook, and has to be updated",
-        ),
-        (
-            Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(5, 6)),
-            NO_COMMON_VERSION,
-            ProtocolViolation,
-            "the remote peer runs a later release of gossipbook: update this peer",
-        ),
+        *[
+            (
+                Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=versions),
+                OTHER_VERSION,
+                OtherRelease,
+                "Stop the older one, install the other's release, and start it again",
+            )
+            for versions in [(1, 2, 3), (4,), (6,), (4, 5), (1_000,), (6, 1_000)]
+        ],
     ],
 )
 def test_inadmissible_hello_gets_refusal_with_reason(
@@ -168,8 +166,9 @@ def test_inadmissible_hello_gets_refusal_with_reason(
     )
 
 
-def test_one_common_protocol_version_is_enough() -> None:
-    hello = Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=(5, 4))
+@pytest.mark.parametrize("versions", [(5,), (5, 1_000)])
+def test_link_and_tunnel_of_this_version_are_accepted(versions: tuple[int, ...]) -> None:
+    hello = Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=versions)
     check_hello(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id))
     assert refusal_of(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id)) is None
 
@@ -182,7 +181,7 @@ def test_one_common_protocol_version_is_enough() -> None:
     [
         (WRONG_NETWORK, gb.WrongNetwork, "open both with the same genesis"),
         (NOT_A_MEMBER, KeyRefused, "does not count this one as a member"),
-        (NO_COMMON_VERSION, ProtocolViolation, "update the older of the two"),
+        (OTHER_VERSION, OtherRelease, "Stop the older one"),
         (77, ProtocolViolation, "reason 77"),
     ],
 )
