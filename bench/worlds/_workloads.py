@@ -1,7 +1,7 @@
 """The deterministic workloads of the scenario ``work``.
 
 Each takes a size and a seed. They use only public names of gossipbook, so that they also run on
-earlier releases.
+other commits.
 """
 
 from __future__ import annotations

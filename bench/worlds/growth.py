@@ -28,6 +28,7 @@ SETTINGS: dict[str, Any] = {
     "tries": 3,  # the lowest cost of each variant counts
 }
 SYMBOL = "TEA"
+MARKET = gb.Market(SYMBOL, funds=gb.Funds(quantity=10**6, cash=10**9))
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in (1, 2)]
 BATCH = 250
 EXPIRY_GAP_S = 0.02
@@ -62,7 +63,7 @@ async def expiries(count: int, meter: Meter) -> dict[str, float]:
     """Orders expire one after another, while a program subscribes, polls, or does neither."""
     costs = {}
     for witnesses, reader in product((0, 1), ("subscriber", "polling", "no reader")):
-        genesis = gb.Genesis("quiet", [_market()], members=[KEYS[0].peer_id])
+        genesis = gb.Genesis("quiet", [MARKET], members=[KEYS[0].peer_id])
         async with gb.open_peers(genesis, 1, witnesses=witnesses) as (peer,):
             await _submit(peer, _expiring_orders(count))
             await trio.sleep(4)
@@ -83,7 +84,7 @@ async def reads_after_expiries(count: int, meter: Meter) -> dict[str, float]:
     """
     costs = {}
     for witnesses in (0, 1):
-        genesis = gb.Genesis("quiet", [_market()], members=[KEYS[0].peer_id])
+        genesis = gb.Genesis("quiet", [MARKET], members=[KEYS[0].peer_id])
         async with gb.open_peers(genesis, 1, witnesses=witnesses) as (peer,):
             lasting = [_order("sell", price) for price in (10, 10 + count)]
             receipts = await _submit(peer, [*lasting, *_expiring_orders(count)])
@@ -101,7 +102,7 @@ async def reads_in_stall(count: int, meter: Meter) -> dict[str, float]:
     The first tentative order removes a tenth as many orders whose expiry is final.
     """
     network = gb.MemoryNetwork()
-    markets = [_market(), gb.Market("RUM")]
+    markets = [MARKET, gb.Market("RUM")]
     genesis = gb.Genesis("stalled", markets, members=[key.peer_id for key in KEYS])
     async with gb.open_peers(genesis, 2, witnesses=2, network=network) as (peer, other):
         crossing = [_order("buy", 5), _order("sell", 5)]
@@ -130,7 +131,7 @@ async def reads_in_large_network(count: int, meter: Meter) -> dict[str, float]:
     own = KEYS[0].peer_id
     symbols = [f"M{number}" for number in range(min(count // 5, 1_000))]
     members = {f"m{number}": gb.Keypair.generate().peer_id for number in range(min(count, 3_000))}
-    genesis = gb.Genesis("large", [_market(), *map(gb.Market, symbols)], members | {"me": own})
+    genesis = gb.Genesis("large", [MARKET, *map(gb.Market, symbols)], members | {"me": own})
     async with gb.open_peer(genesis, KEYS[0], store=gb.MemoryStore(), alone=True) as peer:
         order = partial(gb.LimitOrder, side="buy", price=1, quantity=1, expires=timedelta(days=1))
         receipts = await _submit(peer, [order(symbol) for symbol in (SYMBOL, *symbols[::2])])
@@ -231,7 +232,7 @@ async def _cost(
         start = meter()
         read()
         middle = meter()
-        MatchingEngine(_market()).depth(1)
+        MatchingEngine(MARKET).depth(1)
         costs.append((middle - start) / (meter() - middle))
     return sorted(costs)[READ_COUNT // 2]
 
@@ -267,8 +268,3 @@ async def _poll(peer: gb.Peer) -> None:
         peer.depth(SYMBOL, 1)
         peer.available(SYMBOL)
         peer.available(SYMBOL, final=True)
-
-
-def _market() -> gb.Market:
-    """Return a funded market. It is no constant, since this module must import with release 0.3."""
-    return gb.Market(SYMBOL, funds=gb.Funds(quantity=10**6, cash=10**9))

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from importlib import import_module
-from inspect import signature
 from math import log
 from typing import Any
 
 import gossipbook as gb
-from bench.worlds import Measures, MissingFeature, percentile
+from bench.worlds import Measures, percentile
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
 from gossipbook.experiments.worlds._flow import SYMBOL, random_order
@@ -98,20 +96,12 @@ def _race_bot(cluster: Any, random: SeededRandom) -> float:
 def _open_class(settings: dict[str, Any], seed: int) -> Any:
     if (shape := settings["shape"]) not in SHAPES:
         raise gb.UsageError(f"shape = {shape!r}; use one of {', '.join(SHAPES)}")
-    options: dict[str, Any] = {}
-    if "advertise" in signature(gb.sim.Cluster).parameters:
-        options["advertise"] = shape != "dial"
-    elif shape == "dial":  # a release before 0.6
-        address_book = import_module("gossipbook.gossip.address_book")
-        address_book.AddressBook.record_advertised = lambda *_: None
     keys = member_keypairs(settings["guests"] + 1, seed)
     ids, market = [key.peer_id for key in keys], gb.Market(SYMBOL, "0.01", "0.0001")
     latency = [delay_ms / 1_000 for delay_ms in settings["link.latency_ms"]]
     uplink = 1_000 * settings["uplink_kb_per_s"] or None
     links = [gb.Link(latency, settings["link.loss"], bandwidth=limit) for limit in (uplink, None)]
     if settings["link.tcp"]:
-        if not hasattr(gb.Link(), "tcp"):
-            raise MissingFeature("TCP links")
         links = [replace(link, tcp=True) for link in links]
     cluster = gb.sim.Cluster(
         gb.Genesis("class", [market], members=ids, witnesses=ids[:1]),
@@ -122,7 +112,7 @@ def _open_class(settings: dict[str, Any], seed: int) -> Any:
         watched=True,
         keypairs=keys,
         dialable=[0],
-        **options,
+        advertise=shape != "dial",
     )
     for guest in cluster.peers[1:]:
         cluster.set_dialable(guest.index, shape == "listen")

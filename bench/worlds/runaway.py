@@ -109,8 +109,6 @@ def _measure_throughput(settings: dict[str, Any], seed: int) -> Measures:
         return Room(settings, seed, gb.GossipConfig(**changes)).run_loops(settings["seconds"])
 
     shared = commands_per_s()
-    if not hasattr(gb.GossipConfig(), "fair_share_delay_us"):  # a release before 0.9
-        return {"commands_per_s": shared}
     unshared = commands_per_s(fair_share_delay_us=0)
     return {"commands_per_s": shared, "times_unshared": shared / unshared}
 
@@ -189,7 +187,7 @@ class Room:
         self.cluster.receipts.clear()
 
     def _names_bot(self, event: Any) -> bool:
-        is_flood = type(event).__name__ == "FloodDetected"  # a release before 0.9 lacks the class
+        is_flood = isinstance(event, gb.FloodDetected)
         return is_flood and any(event.peer_id == bot.peer.peer_id for bot in self._bots)
 
 

@@ -16,7 +16,7 @@ from random import Random
 from typing import Any
 
 import gossipbook as gb
-from bench.worlds import Measures, MissingFeature, Unsupported, percentile
+from bench.worlds import Measures, Unsupported, percentile
 from bench.worlds._tcp_plan import DRAIN_S, ORDER, WARM_S, Outcome, genesis_of, orders_of
 
 SETTINGS: dict[str, Any] = {
@@ -40,8 +40,6 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     """Return the delays and the closed links. Linux's measures have the prefix ``real_``."""
     if reason := why_unavailable():
         raise Unsupported(reason)
-    if not hasattr(gb.Link(), "tcp"):
-        raise MissingFeature("TCP links")
     plan = {name: settings[name] for name in SETTINGS}
     copy_count = SIMULATED_PER_REAL * plan["copies"]
     simulated = [_simulate(plan, seed * copy_count + copy) for copy in range(copy_count)]

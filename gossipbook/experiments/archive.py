@@ -99,8 +99,6 @@ def import_path(scenario: Scenario) -> list[str]:
 
 def _harnesses() -> Files:
     files = _files(ROOT, f"{RUNNER}worlds")
-    for module in ("annotations", "global_random"):  # which an older package lacks
-        files |= _files(ROOT, f"gossipbook/util/{module}.py")
     files[f"{RUNNER}__init__.py"] = b"run = Results = diagram = None"  # a user may import these
     if WORLDS.is_dir():
         files |= _files(ROOT, "bench/worlds")

@@ -315,7 +315,7 @@ def is_setting(world: str, name: str) -> bool:
 
 def may_be_measure(name: str) -> bool:
     """Return whether a measure may have this setting's name, in a run that lacks the setting.
-    Scenarios for earlier releases had these names to themselves.
+    Stored rows may have such measures, since they can be older than these settings.
     """
     return name in ("genesis", "load.programs", "repair") or name.startswith(PARAMS)
 

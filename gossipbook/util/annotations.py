@@ -2,8 +2,6 @@
 
 From Python 3.14 on, an annotation is evaluated when it is first read. It may name what exists only
 for a type checker, so a function that Python calls happily can make ``inspect.signature`` raise.
-
-Studies run this file with older releases too, so it imports nothing from gossipbook.
 """
 
 import inspect

@@ -1,7 +1,4 @@
-"""Seeds the global generators that a user's code may draw from: those of ``random`` and NumPy.
-
-Studies run this module with older releases too, so it imports nothing of the package.
-"""
+"""Seeds the global generators that a user's code may use: those of ``random`` and NumPy."""
 
 import random
 from collections.abc import Iterator

@@ -22,8 +22,7 @@ class NewEntries:
         self._receipts = cluster.receipts
         self._read_count = 0
         self._order_counts: Counter[bytes] = Counter()  # by entry
-        driver = getattr(cluster, "_driver", cluster)  # an older cluster is its own driver
-        after_each_call(driver, "_verify", self._on_verify)
+        after_each_call(cluster._driver, "_verify", self._on_verify)
 
     def _on_verify(self, _: None, peer: Any, verify: Any) -> None:
         if unread := self._receipts[self._read_count :]:
@@ -34,7 +33,7 @@ class NewEntries:
 
     def _count(self, run: list[Entry], log: Any) -> None:
         new = run
-        if hasattr(log, "own_copy"):  # which an older package lacks
+        if log is not None:
             new = [entry for entry in run if log.own_copy(entry) is None]
         self.delivered_orders += sum(self._order_counts.get(entry.id, 1) for entry in new)
         self.repeat_count += len(run) - len(new)

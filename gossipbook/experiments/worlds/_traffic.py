@@ -31,7 +31,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 from math import inf
 from statistics import mean
 from typing import Any
@@ -77,10 +76,8 @@ class Traffic:
         self._statistics: list[Any] = []  # kept here, since a peer that stops loses them
         self._frame_counts: Counter[str] = Counter()  # by kind
         self._frame_bytes: Counter[str] = Counter()
-        try:  # without the history that `on_message` keeps, which would count as the peers' memory
-            cluster._network.message_hooks.append(self._on_frame)
-        except AttributeError:  # an older package keeps its hooks elsewhere
-            cluster.on_message(self._on_frame)
+        # Not `on_message`, which keeps a history that would count as the peers' memory.
+        cluster._network.message_hooks.append(self._on_frame)
         self._in_flight_until_s = 0.0  # of the frames that carry or request entries
         self._new = NewEntries(cluster)
         self._uptimes = Uptimes(cluster, self._keep_statistics)
@@ -137,8 +134,7 @@ class Traffic:
         self._close_if_disturbed()
         self._calls_at_end = None  # churn may go on
         self._cluster._checks.clear()  # a user's hooks have been told that the run is over
-        with suppress(AttributeError):  # an older package keeps them elsewhere
-            self._cluster._network.message_hooks[:] = [self._on_frame]
+        self._cluster._network.message_hooks[:] = [self._on_frame]
         try:
             while not self._is_closed:
                 self._cluster.run_for(SAMPLE_US / 1_000_000)
@@ -195,8 +191,8 @@ class Traffic:
             self._is_closed = True
 
     def _expects_control(self) -> bool:
-        gossipers = getattr(self._cluster, "_gossipers", None)  # an older package lacks these
-        has_timers = getattr(gossipers, "has_timers", False)
+        gossipers = self._cluster._gossipers
+        has_timers = gossipers is not None and gossipers.has_timers
         return bool(has_timers or self._cluster.now_us < self._last_control_us + QUIET_US)
 
     def _expects_branch(self) -> bool:
