@@ -4,9 +4,9 @@ Signatures do not reveal every gap: after the handovers A -> B -> A, the checkpo
 from the genesis. So a store records each gap by a *placeholder* among its certificates, which has
 the number of a skipped seal, no votes, and the gap's bounds in place of a hash::
 
-    the gap is   the placeholder lists        so a release without placeholders sees
-    open         no witnesses                 a broken chain, which it does not serve
-    filled       the witnesses of that seal   an ordinary checkpoint whose votes were dropped
+    the gap is   the placeholder lists
+    open         no witnesses
+    filled       the witnesses of that seal
 """
 
 from collections.abc import Iterable

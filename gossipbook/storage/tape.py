@@ -7,13 +7,11 @@ starts with a checkpoint. Any reader can thus verify every signature, certificat
 and reproduce the trades and the root (``gossipbook replay``). A tape is read one frame at a time,
 so its length is unlimited::
 
-    "gossipbook tape 2\\n"  frame(genesis)  frame(checkpoint, or nothing)
+    "gossipbook tape 4\\n"  frame(genesis)  frame(checkpoint, or nothing)
         frame([seal, certificate]) frame(run) frame(run) ...    once per seal
         frame(run) frame(run) ...                               unsealed entries
     frame([entries, book root])
 
-    "gossipbook tape 3\\n"  begins a tape that holds an upgrade seal or an extended checkpoint
-    "gossipbook tape 4\\n"  begins a tape that reaches protocol level 2
     frame(x) = length of x in 4 bytes, big-endian, then x
     run      = consecutive entries of one author, as on the wire
 """
@@ -45,7 +43,7 @@ from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.membership import Membership, approvals_in
 
 MAGICS = b"gossipbook tape 2\n", b"gossipbook tape 3\n", b"gossipbook tape 4\n"
-"""The header of a tape, by the protocol level at its end."""
+"""The headers of all versions, which are read alike. The last is written."""
 MAGIC = MAGICS[-1]
 MAX_GENESIS_BYTES = 16 * 1024 * 1024
 MAX_CHECKPOINT_BYTES = MAX_CHUNKS * CHUNK_BYTES
@@ -83,8 +81,7 @@ def write_tape(
     entries. The entries must be in merge order. ``checkpoint`` is the state before the first entry.
     """
     finals = list(seals)
-    level = level_after(checkpoint.level if checkpoint else 0, *(seal for seal, _ in finals))
-    file.write(MAGICS[max(level, first_level(genesis))])
+    file.write(MAGIC)
     _write_frame(file, genesis.encode())
     _write_frame(file, b"" if checkpoint is None else checkpoint.with_metadata(b"").encode())
     rest, count = iter(entries), 0

@@ -338,7 +338,6 @@ def test_removal_forces_a_checkpoint_at_level_2_also_on_a_tape(level, tmp_path):
     with path.open("wb") as file:
         entries = peer.replica.merged_entries()
         write_tape(file, peer.genesis, entries, seals=peer.final_seals, book_root=peer.root)
-    assert path.read_bytes().startswith(b"gossipbook tape %d" % (level + 2))
     assert replay_tape(str(path), check_signatures=True, trades=None, as_json=True)
     judge(cluster)
 

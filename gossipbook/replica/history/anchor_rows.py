@@ -1,12 +1,11 @@
 """The codec of the anchor rows in a checkpoint's local metadata.
 
-Release 0.4 knows only the first form, and skips a row without a reference. So later releases store
-further payloads in the place of a symbol::
+A row without a reference has a payload in the place of its symbol::
 
     [symbol, reference]      an anchor of that market's ledger
     [base64(payload), b""]   the roster, or the closed orders' expiries
 
-A release takes a payload that it does not know for an empty roster.
+A payload of an unknown kind is read as an empty roster.
 """
 
 from base64 import b64decode, b64encode

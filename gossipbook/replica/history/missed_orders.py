@@ -62,8 +62,7 @@ class Gap(NamedTuple):
     """Whether the market capped open orders in the gap."""
 
     def encode(self) -> bytes:
-        *older_fields, has_cap = self
-        return _digits(self if has_cap else older_fields)  # release 0.5 reads no cap
+        return _digits(self)
 
     @staticmethod
     def decode(data: bytes) -> "Gap":

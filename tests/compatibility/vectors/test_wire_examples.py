@@ -303,7 +303,7 @@ def test_empty_tape_round_trips() -> None:
     root = blake3(b"\x11gossipbook/1 book" + b"".join(markets)).digest()
     frames = [BLOCKS["genesis"], b"", cbor2.dumps([0, root])]
     expected_frames = b"".join([len(frame).to_bytes(4) + frame for frame in frames])
-    assert BLOCKS["tape"] == b"gossipbook tape 2\n" + expected_frames
+    assert BLOCKS["tape"] == b"gossipbook tape 4\n" + expected_frames
     reader = TapeReader(io.BytesIO(BLOCKS["tape"]))
     assert list(reader.read()) == [] and reader.end == (0, root) and reader.genesis == GENESIS
     file = io.BytesIO()

@@ -261,15 +261,13 @@ def test_open_network_allows_only_per_key_funds() -> None:
     assert gb.Genesis("open", [by_key]).markets == (by_key,)
 
 
-@pytest.mark.parametrize(("first", "version"), [(PLAIN, 1), (FULL, 3)])
-def test_network_file_preserves_funds_and_hours(
-    first: Market, version: int, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("first", [PLAIN, FULL])
+def test_network_file_preserves_funds_and_hours(first: Market, tmp_path: Path) -> None:
     later = FULL, Market("Y", closes=gb.HALTED), Market("Z", funds={ALICE: Funds(7)}), PLAIN
     genesis = gb.Genesis("club", [first], {"alice": ALICE, "bob": BOB}).with_revisions(later)
     genesis.save(tmp_path / "file")
     lines = (tmp_path / "file").read_text().splitlines()
-    assert lines[0] == f"gossipbook network {version}"
+    assert lines[0] == "gossipbook network 4"
     assert lines[5 : lines.index("genesis")] == [
         "# revision X 0.5 0.1 cancel-both",
         "# hours 1896080400000 1896084000000",

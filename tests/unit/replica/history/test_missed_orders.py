@@ -307,3 +307,7 @@ def test_rejection_at_the_cap_is_not_mistaken_for_another_after_state_sync():
     assert cluster.peers[WITNESS].order(receipt.order_id).reason == "too-many-orders"
     prune(cluster)
     assert restart_member(cluster).order(receipt.order_id).reason is None
+
+
+def test_gap_that_was_stored_without_its_cap_flag_has_no_cap():
+    assert Gap.decode(b"3 5 7 9 0 1 1") == Gap(3, 5, 7, 9, False, has_funds=True, has_hours=True)
