@@ -78,9 +78,9 @@ PROGRAMS = [
     page("guides/equal_peers.md"),
     page("guides/ledger.md"),
     page("guides/markets.md"),
-    page("guides/protocols.md"),
+    page("guides/protocols.md", is_soak=True),
     page("guides/testing.md"),
-    page("guides/testing_finality.md"),
+    page("guides/testing_finality.md", is_soak=True),
     page("guides/trading_program.md"),
     page("reference/orders.md"),
     page("reference/testing.md"),
@@ -133,18 +133,20 @@ PROGRAMS = [
     ),
     Program(
         "typed_market.py",
-        (
-            "examples/typed_market.py",
-            "docs/guides/equal_peers.md",
-            "docs/guides/adding_witnesses.md",
-        ),
+        ("examples/typed_market.py", "docs/guides/equal_peers.md"),
         "project/test_typed_market.py",
         (
             "test_guide_prints_the_example",
             "test_prompts_answer_as_the_guide_shows",
             "test_terminals_show_the_guides_trade_cancel_and_rollback",
-            "test_adding_a_witness_keeps_trades_positions_and_books",
         ),
+    ),
+    Program(
+        "guides/adding_witnesses.md",
+        ("docs/guides/equal_peers.md", "docs/guides/adding_witnesses.md"),
+        "project/test_typed_market.py",
+        ("test_adding_a_witness_keeps_trades_positions_and_books",),
+        is_soak=True,
     ),
     example(
         "plain_market.py",
@@ -156,11 +158,13 @@ PROGRAMS = [
         ("examples/four_witnesses.py", "docs/guides/adding_witnesses.md"),
         "project/test_four_witnesses.py",
         ("test_five_peers_end_with_one_root_after_the_first_was_killed",),
+        is_soak=True,
     ),
     example(
         "contest/*",
         "project/test_contest.py",
         "test_bills_equal_the_ledger_after_a_bot_and_the_host_were_killed",
+        is_soak=True,
     ),
     example(
         "protocols/*",
@@ -202,6 +206,7 @@ PROGRAMS = [
         "project/test_study.py",
         "test_installed_traders_are_measured_without_hypothesis",
         "test_installed_traders_join_a_market_and_trade_until_it_closes",
+        is_soak=True,
     ),
     example(
         "web/client.*",
