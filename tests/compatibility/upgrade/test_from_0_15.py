@@ -137,3 +137,62 @@ async def test_peer_with_only_old_contacts_signs_nothing_and_names_the_cause(
             assert not alice.caught_up
             await network.start(gb, "bob")
             assert (await alice.submit(order)).order_id.seq == 1
+
+
+@pytest.mark.parametrize("store", ["lost", None])
+async def test_peer_without_its_log_awaits_the_upgrade_of_a_named_holder(old, tmp_path, store):
+    """Carol was upgraded first, and would confirm a log that lacks Alice's second order."""
+    async with mixed_network(old, tmp_path, members=NAMES[:3], witnesses=0) as network:
+        await network.start(old, *NAMES[:3])
+        await submit(network, "alice", "sell", 9)
+        await network.until_all(lambda peer: peer.entry_count == 1)
+        await network.start(gb, "carol")
+        await submit(network, "alice", "sell", 10)
+        await until(lambda: network["bob"].entry_count == 2, "Bob has the order")
+        await network.stop("alice")
+        async with gb.open_peer(
+            gb.Genesis.load(network.file),
+            keypair(1),
+            store=store and tmp_path / "new.db",
+            transport=network.transport.transport("alice"),
+            bootstrap=["bob", "carol"],
+            rejoin=store == "lost",
+        ) as alice:
+            order = gb.LimitOrder("TEA", "sell", price=11, quantity=1)
+            await trio.sleep(APART_S)
+            await network.stop("bob")
+            await trio.sleep(APART_S)
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="upgrade and start the one at bob"):
+                await alice.submit(order)
+            await network.start(gb, "bob")
+            await until(lambda: alice.can_submit, "Alice can sign", within_s=45)
+            assert (await alice.submit(order)).order_id.seq == 2
+
+
+async def test_recovering_sole_witness_awaits_the_upgrade_of_a_named_member(old, tmp_path):
+    """Only Bob has her last seal, which covers no entry of hers."""
+    async with mixed_network(old, tmp_path, members=NAMES[:3], witnesses=1) as network:
+        await network.start(old, *NAMES[:3])
+        sold = await network.place("bob", "sell", 11)
+        await trio.sleep(2)
+        await network.start(gb, "carol")
+        await network.place("bob", "buy", 11)
+        await trio.sleep(2)
+        (final,) = fills(await network["bob"].ledger("TEA"))
+        assert final[0] == str(sold.order.order_id)
+        await network.stop("alice")
+        async with gb.open_peer(
+            gb.Genesis.load(network.file),
+            keypair(1),
+            store=tmp_path / "new.db",
+            transport=network.transport.transport("alice"),
+            bootstrap=["bob", "carol"],
+            rejoin=True,
+        ) as alice:
+            await submit(network, "carol", "buy", 11)
+            await trio.sleep(APART_S)
+            assert not await network["carol"].ledger("TEA")
+            await network.start(gb, "bob")
+            await network.place("carol", "buy", 1)
+            for peer in (alice, network["bob"], network["carol"]):
+                assert fills(await peer.ledger("TEA")) == [final]
