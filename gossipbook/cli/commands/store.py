@@ -27,7 +27,7 @@ from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_
 from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
-from gossipbook.util.disk import writing
+from gossipbook.util.disk import remove_drafts, writing
 from gossipbook.util.progress import Progress, tracked
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)
@@ -164,6 +164,7 @@ def _record(peer: StoredPeer, output: str, progress: Progress) -> None:
     seals, first = peer.final_seals, inspection.first_checkpoint(peer)
     checkpoint = first if first.number else None
     try:
+        remove_drafts(Path(output))  # each kill would leave a tape
         with writing(output, replace=False) as file:
             count = write_tape(
                 file, peer.genesis, entries, seals=seals, checkpoint=checkpoint, book_root=peer.root

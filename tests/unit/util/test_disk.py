@@ -197,3 +197,11 @@ def test_error_names_the_file_and_not_its_draft(path):
     with pytest.raises(FileNotFoundError) as caught:
         write_file(path / "inner", "new", replace=True)
     assert str(caught.value).endswith(f": '{path}/inner'")
+
+
+def test_removal_of_drafts_spares_those_of_a_file_whose_long_name_begins_alike(tmp_path):
+    first, second = (tmp_path / f"{'market-maker-' * 5}{number}" for number in (1, 2))
+    with writing(first, replace=True) as draft:
+        remove_drafts(second)
+        draft.write(b"whole")
+    assert first.read_bytes() == b"whole"
