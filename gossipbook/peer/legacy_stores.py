@@ -17,15 +17,15 @@ def ends_at_legacy_listing(genesis: Genesis, stored: StoredState, owner: PeerId)
 
 
 async def follow_legacy_listing(genesis: Genesis, opened: OpenStore, owner: PeerId) -> Genesis:
-    """Migrate a store to the successor of its network. Witnesses that run release 0.3 list a market
-    by ending the current network and starting a successor.
+    """Migrate a store to the successor of its network. Release 0.3 listed a market by
+    ending the current network and starting a successor.
     """
     genesis, write, *_ = listed_network(
         replica_of(genesis, opened.stored, owner), opened.stored.peers
     )
     if not hasattr(opened, "go_on"):
         raise StoreError(
-            f"witnesses that run 0.3 have listed a market, so {genesis.name!r} continues as "
+            f"release 0.3 has listed a market, so {genesis.name!r} continues as "
             f"network {genesis.network_id.hex()[:16]}. This store cannot follow that change; open "
             "a peer with that network's file and a new store"
         )

@@ -27,7 +27,9 @@ def padded(text: str, side: str, width: int) -> str:
 
 def display_width(text: str) -> int:
     """Return the columns that a text takes: two per wide character, none per nonspacing mark."""
-    from wcwidth import width  # a peer that prints no table need not load Unicode's tables
+    if text.isascii():
+        return len(text)
+    from wcwidth import width  # few peers need Unicode's tables, which are slow to load
 
     return width(text, control_codes="ignore")
 
