@@ -15,7 +15,8 @@ import gossipbook as gb
 from gossipbook.book.payload import dated, decode_calls, to_instructions
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim import Cluster, PendingSubmit
+from gossipbook.sim import Cluster
+from gossipbook.sim.driver import PendingSubmit
 
 TEA = gb.Market("TEA")
 PROGRAMS = 3
