@@ -76,7 +76,7 @@ class Traffic:
         self._statistics: list[Any] = []  # kept here, since a peer that stops loses them
         self._frame_counts: Counter[str] = Counter()  # by kind
         self._frame_bytes: Counter[str] = Counter()
-        # Not `on_message`, which keeps a history that would count as the peers' memory.
+        # The public hook keeps a history, which would count as the peers' memory.
         cluster._network.message_hooks.append(self._on_frame)
         self._in_flight_until_s = 0.0  # of the frames that carry or request entries
         self._new = NewEntries(cluster)
