@@ -45,8 +45,8 @@ OF_TRIO = OF_BOTH_APIS | {
     "TlsTransport.open": lambda *_: gb.TlsTransport(LISTEN).open(GENESIS, KEY),
     "testing.open_cluster": lambda *_: testing.open_cluster(GENESIS, 1),
     "services.web.serve": lambda api, peer, path: service("web").serve(peer, HOST, 0),
-    "metrics.serve": lambda api, peer, path: service("metrics").serve(peer, HOST, 0),
-    "lan.announce_and_find": lambda api, peer, path: service("lan").announce_and_find(
+    "services.metrics.serve": lambda api, peer, path: service("metrics").serve(peer, HOST, 0),
+    "services.lan.announce_and_find": lambda api, peer, path: service("lan").announce_and_find(
         peer, peer.genesis, interfaces=[HOST]
     ),
 }
