@@ -52,8 +52,9 @@ async def serve(
     """Serve the trading page and HTTP API at http://host:port during an ``async with`` block.
 
     Yields the page's URL once the port accepts connections. The URL ends with the bearer ``token``
-    that write requests need. By default a new token is generated. With ``private``, reads need the
-    token too. Port 0 picks a free port, and the host "::" means all IPv4 and IPv6 addresses.
+    that write requests need. By default a new token is generated. Reads need the token too if the
+    network lists its members, or with ``private``. Port 0 picks a free port, and the host "::"
+    means all IPv4 and IPv6 addresses.
 
     The Host header must be an IP address, "localhost", ``host`` or one of ``allowed_hosts``, such
     as "market.example.org". Cross-origin requests are refused, except from ``allowed_origins``,
@@ -66,7 +67,9 @@ async def serve(
     token = new_token() if token is None else token
     if not re.fullmatch("[!-~]+", token):
         raise UsageError("invalid token: use printable ASCII characters without spaces")
-    access = Access.of(hosts=allowed_hosts, origins=allowed_origins, private=private)
+    # A closed group refuses strangers' links, so its page must not show them the same data.
+    is_private = private or peer.genesis.members is not None
+    access = Access.of(hosts=allowed_hosts, origins=allowed_origins, private=is_private)
     if host:
         access = replace(access, hosts=access.hosts | {host.lower()})
     where = HostPort(host, port)

@@ -312,7 +312,8 @@ async def _websocket(client: Client) -> None:
     host, port = client.http.base_url.host, client.http.base_url.port
     connection, messages, text = WSConnection(ConnectionType.CLIENT), list[Message](), ""
     async with await trio.open_tcp_stream(host, port) as stream:
-        await stream.send_all(connection.send(Request(f"{host}:{port}", STREAM)))
+        request = Request(f"{host}:{port}", f"{STREAM}&token={TOKEN}")
+        await stream.send_all(connection.send(request))
         while not {"peer", "snapshot"} <= {message["type"] for message in messages}:
             data = await stream.receive_some()
             assert data, "the server closed the WebSocket"

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 from click.testing import CliRunner
@@ -28,7 +28,9 @@ def run(*options):
 
 
 def read(page, path):
-    with urlopen(page.partition("#")[0] + path, timeout=DEADLINE_S) as response:
+    address, _, token = page.partition("#token=")
+    request = Request(address + path, headers={"Authorization": f"Bearer {token}"})
+    with urlopen(request, timeout=DEADLINE_S) as response:
         return response.read()
 
 

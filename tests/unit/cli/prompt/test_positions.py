@@ -6,7 +6,7 @@ import json
 import re
 from functools import partial
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 import trio
@@ -119,7 +119,9 @@ async def test_ask_command_returns_the_same_json_as_the_http_api(tmp_path: Path)
     ):
 
         def get(route: str) -> object:
-            with build_opener(ProxyHandler({})).open(f"{link.partition('#')[0]}api/{route}") as got:
+            address, _, token = link.partition("#token=")
+            request = Request(f"{address}api/{route}", headers={"Authorization": f"Bearer {token}"})
+            with build_opener(ProxyHandler({})).open(request) as got:
                 return json.load(got)
 
         async def ask(command: str) -> dict[str, object]:

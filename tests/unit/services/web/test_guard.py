@@ -1,10 +1,13 @@
 """Access control of the web server: host names, origins with CORS, and private reads."""
 
+from urllib.parse import urlsplit
+
 import pytest
-from support.http_clients import BEARER, ORDER, QUOTED_TOKEN, TOKEN, serving
+from support.http_clients import BEARER, ORDER, QUOTED_TOKEN, TOKEN, Client, serving
 from support.virtual_time import real_time
 
 import gossipbook as gb
+from gossipbook.services import web
 from gossipbook.services.web.guard import Access
 
 FRONT_END = "http://localhost:5173"
@@ -142,6 +145,24 @@ async def test_private_stream_takes_the_token_as_header_subprotocol_or_query() -
             await client.request(f"/api/orders?token={QUOTED_TOKEN}", "POST", ORDER),
         ]
         assert [reply.status for reply in refused] == [401] * 6
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_witness", [False, True])
+@real_time
+async def test_closed_group_needs_the_token_for_every_read(has_witness: bool) -> None:
+    key = gb.Keypair.generate()
+    witnesses = [key.peer_id] if has_witness else []
+    genesis = gb.Genesis("club", [gb.Market("TEA")], [key.peer_id], witnesses=witnesses)
+    async with gb.open_peer(genesis, key) as peer, web.serve(peer, port=0, token=TOKEN) as link:
+        client = Client(urlsplit(link).port or 0)
+        paths = (await client.request("/api/openapi.json", **BEARER)).fields["paths"]
+        assert {"/api/stream", "/api/fills", "/api/ledger"} < set(paths)
+        for path in paths:
+            assert (await client.request(f"{path}?market=TEA")).status == 401, path
+        assert (await client.websocket("/api/stream?market=TEA")).status == 401
+        assert (await client.websocket("/api/stream?market=TEA", **BEARER)).status == 101
+        assert (await client.request("/")).status == 200
 
 
 @real_time

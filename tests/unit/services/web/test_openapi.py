@@ -127,7 +127,7 @@ async def test_stream_messages_conform_to_the_openapi_document() -> None:
     messages: list[Any] = []
 
     def read(port: int) -> None:
-        url = f"http://127.0.0.1:{port}/api/stream?market=TEA&market=JAM"
+        url = f"http://127.0.0.1:{port}/api/stream?market=TEA&market=JAM&token={TOKEN}"
         with urlopen(url, timeout=60) as stream:
             events = (line for line in stream if line.startswith(b"data: "))
             messages.extend(json.loads(event[6:]) for event in events)

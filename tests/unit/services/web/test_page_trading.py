@@ -400,9 +400,9 @@ def test_client_ids_rise_when_the_clock_is_set_back(shop: Shop, page: Page) -> N
     assert used[0] < used[1] < used[2]
 
 
-def test_private_peer_shows_nothing_until_the_page_has_the_token(browser: Browser) -> None:
+def test_closed_group_shows_nothing_until_the_page_has_the_token(browser: Browser) -> None:
     with (
-        open_shop(private=True, token="a(b)/c=") as shop,
+        open_shop(token="a(b)/c=") as shop,
         profile(browser, tolerated=(FAILED_REQUEST,)) as context,
     ):
         page = context.new_page()
