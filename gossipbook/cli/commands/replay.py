@@ -47,9 +47,10 @@ def replay(
     resting order. Hidden executions, crosses, halts, and messages about orders placed outside the
     file are skipped.
 
-    A table of orders (CSV) has a header with side, price and quantity, and may have id, symbol,
-    action, order type, time in force and status. Each symbol gets its own book. Ignored columns and
-    skipped or rejected rows are reported on stderr. --json prints trades and books.
+    A table of orders (CSV) has a header with side, price and quantity, and may have time, id,
+    symbol, action, order type, time in force and status. Rows are replayed in the order of their
+    times. Each symbol gets its own book. Ignored columns and skipped or rejected rows are reported
+    on stderr. --json prints trades and books.
 
     A mismatch exits with 1 and prints a diff on stderr; a malformed file exits with 2. A test case
     is skipped and listed if it assumes that every amendment loses time priority.

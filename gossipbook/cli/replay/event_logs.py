@@ -1,5 +1,5 @@
 """Reads the conventions of exchanges' event logs: actions such as EVENT_CANCEL, and order ids in a
-column such as OrderHash. A table may also be valid without them, so they never cause its refusal.
+column such as OrderHash.
 """
 
 import re

@@ -13,7 +13,6 @@ from gossipbook.cli.replay.table_columns import Table
 from gossipbook.cli.replay.table_numbers import Numbers
 from gossipbook.cli.replay.table_rows import OTHER_ORDER, WHOLE_CANCEL, Column, Request, Row
 from gossipbook.cli.replay.table_words import Traits, contrary_columns, is_blank, is_outcome
-from gossipbook.errors import UsageError
 
 _AMOUNT = re.compile(r"\D{0,4}\d[\d\s.,']*\D{0,5}")
 """A number in any notation, perhaps with a currency."""
@@ -53,34 +52,31 @@ class IgnoredCells:
         for column in contrary_columns(row, table.words, {**order.traits, "action": action}):
             yield column, OTHER_ORDER
         if action == "amend":
-            yield from self._new_amounts(order, row)
+            self._refuse_new_amounts(order, row)
         for column, reason in ((table.price, OTHER_ORDER), (table.quantity, WHOLE_CANCEL)):
             if is_blank(column.text(row)):
                 continue
             if action == "amend":
                 order.stated_in[column] = row
-            elif not self._is_equal(column, row, order.stated_in[column]):
+            elif not self._numbers.is_equal(column, row, order.stated_in[column]):
                 yield column, reason
 
-    def _new_amounts(self, order: _Order, row: Row) -> Iterator[tuple[Column, str]]:
-        """Yield the ignored columns with another number for an amount that an amendment keeps."""
+    def _refuse_new_amounts(self, order: _Order, row: Row) -> None:
+        """Raise UsageError if an ignored cell may be the new value of an amount that is kept."""
         amounts = {"price": self._table.price, "quantity": self._table.quantity}
         for column, fields in self._possible_amendments.items():
             text = column.text(row)
             kept = [field for field in fields if self._keeps(order, amounts[field], row, text)]
             if kept and _AMOUNT.fullmatch(text):
                 heads = " or ".join(str(amounts[field]) for field in kept)
-                result = f"the amendment keeps its {' and '.join(kept)}"
-                yield column, f"{result}; write a new one in column {heads}"
+                raise column.error(
+                    row,
+                    f"may be the amendment's new {' or '.join(kept)}; write that in column "
+                    f"{heads}, and remove this column",
+                )
 
     def _keeps(self, order: _Order, amount: Column, row: Row, ignored_text: str) -> bool:
         """Return whether a row leaves an amount as it is, although the ignored text differs."""
         before = order.stated_in[amount]
-        is_unchanged = is_blank(amount.text(row)) or self._is_equal(amount, row, before)
+        is_unchanged = is_blank(amount.text(row)) or self._numbers.is_equal(amount, row, before)
         return is_unchanged and ignored_text != amount.text(before)
-
-    def _is_equal(self, column: Column, row: Row, other: Row) -> bool:
-        try:
-            return self._numbers.read(row, column) == self._numbers.read(other, column)
-        except UsageError:  # a cancel needs no valid number
-            return column.text(row) == column.text(other)

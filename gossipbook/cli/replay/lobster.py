@@ -9,6 +9,7 @@ number. The resulting trades must equal the file's executions.
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,6 +29,7 @@ from gossipbook.cli.replay.table_rows import (
     warn_of_ignored,
     warn_of_title,
 )
+from gossipbook.cli.replay.table_times import TIME_NAMES, number_in
 from gossipbook.cli.replay.table_words import is_side
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Side
@@ -114,11 +116,15 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     warn_of_title(lines, layout.start if layout.header is None else layout.header, warnings)
     heads = [] if layout.header is None else cells_of(lines[layout.header], layout.separator)
     columns = map(Column._make, enumerate(heads))
-    warn_of_ignored(path, [column for column in columns if column not in layout.columns])
+    time = next(iter(columns_named(heads, TIME_NAMES)), None) if heads else Column(0, "time")
+    warn_of_ignored(path, [column for column in columns if column not in (*layout.columns, time)])
+    latest = None
     width = len(heads) or 1 + len(FIELDS)
     for row in rows_from(path, lines, layout.start, layout.separator, warnings):
         where, number = row.where, row.line
         kind, order, size, price, direction = _read_message(row, layout.columns)
+        if time is not None:
+            latest = _later_time(row, time, latest)
         side, other = _SIDES[direction]
         for place, cell in enumerate(row.cells[width:], width):
             if cell:
@@ -151,6 +157,18 @@ def read_messages(path: str, lines: Sequence[str], layout: Layout) -> Case:
     if count := left_out[UNPLACED]:
         doubt = f"the file is truncated: {count:,} {UNPLACED} may have traded with others here"
     return Case(str(path), Path(path).name, "both", steps, doubt, warns_of_rejections=True)
+
+
+def _later_time(row: Row, column: Column, latest: Decimal | None) -> Decimal | None:
+    """Return the latest time so far. Raises UsageError if the row's time is before it."""
+    time = number_in(column.text(row))
+    if time is None:
+        return latest
+    if latest is not None and time < latest:
+        raise column.error(
+            row, "is before the time of an earlier line; put the oldest first, as LOBSTER does"
+        )
+    return time
 
 
 def _ignored_cells(

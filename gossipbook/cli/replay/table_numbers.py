@@ -9,6 +9,7 @@ from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 
 from gossipbook.cli.replay.table_rows import Column, Row
+from gossipbook.errors import UsageError
 from gossipbook.genesis import MAX_DECIMALS
 from gossipbook.genesis.amounts import exact_ratio
 from gossipbook.genesis.notation import digits
@@ -37,6 +38,13 @@ class Numbers:
                 if not self._proof:
                     self._mark, self._proof = mark, f"{text[:40]!r} in line {row.line}"
                 self._groups_thousands |= mark == self._mark and _OTHER[mark] in text
+
+    def is_equal(self, column: Column, row: Row, other: Row) -> bool:
+        """Return whether two rows have the same number in a column, or else the same text."""
+        try:
+            return self.read(row, column) == self.read(other, column)
+        except UsageError:  # a cancel needs no valid number
+            return column.text(row) == column.text(other)
 
     def read(self, row: Row, column: Column, *, may_be_zero: bool = False) -> Decimal:
         """Return the number in a cell. Raises UsageError."""

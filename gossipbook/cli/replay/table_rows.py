@@ -58,13 +58,19 @@ class Column(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A row to replay. `action` is "new", "cancel" or "amend"."""
+    """What a row asks for. The actions "new", "cancel" and "amend" are replayed. "fill",
+    "unsupported" and "unplaced", which is a change of an unknown order, are skipped.
+    """
 
     row: Row
     symbol: str
     id: str
     action: str
     traits: Mapping[str, str]
+
+    @property
+    def is_replayed(self) -> bool:
+        return self.action in ("new", "cancel", "amend")
 
     @property
     def is_new_by_default(self) -> bool:
@@ -99,7 +105,7 @@ class Warnings:
 
     def print(self) -> None:
         for warning, lines in self._lines.items():
-            self._print(warning, lines, LISTED_LINES)
+            self._print(warning, sorted(lines), LISTED_LINES)
         for error, lines in self._errors.items():
             warning = f"left out: begins with the spreadsheet error {error!r}; correct that cell"
             self._print(warning, lines, len(lines))

@@ -119,7 +119,7 @@ def test_matching_case_from_the_docs_passes(tmp_path: Path) -> None:
 
 def test_mismatch_in_truncated_lobster_file_mentions_truncation(tmp_path: Path) -> None:
     path = tmp_path / "cut.csv"
-    missing = "1.05,4,99,50,1000100,-1\n"  # executes an order that the file does not place
+    missing = "1.25,4,99,50,1000100,-1\n"  # executes an order that the file does not place
     path.write_text(ORDERS + missing + "1.3,1,13,10,1000100,1\n1.4,4,13,10,1000100,1\n")
     result = CliRunner().invoke(gossipbook, ["replay", str(path)])
     assert result.exit_code == 1 and "the file is truncated: 1 messages" in result.output

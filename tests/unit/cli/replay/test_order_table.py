@@ -52,7 +52,6 @@ def test_documented_table_gives_documented_output(replay: Replay, options: tuple
     assert outcome.status == 0
     assert [report["table"] for report in outcome.reports] == [json.loads(output)]
     assert outcome.stderr.splitlines() == [
-        "t.csv: ignored columns: 'time'",
         "t.csv: prices in units of 1/100, quantities in units of 1/10",
     ]
 
@@ -186,30 +185,56 @@ def test_partly_understood_column_is_refused(
 
 
 @pytest.mark.parametrize(
-    ("heads", "rows", "line", "sign", "resting"),
+    ("heads", "rows", "error"),
     [
-        ("action", "EVENT_NEW CANCEL_REJECTED", "line 3", "'action' may mark", 2),
-        ("action", "EVENT_NEW EVENT_CANCEL_ALL", "line 3", "'action' may mark", 2),
-        ("action", "EVENT_NEW EVENT_OTHER", "line 3", "'action' has an unknown", 2),
-        ("note", "EVENT_NEW EVENT_CANCEL", "line 3", "'note' may mark", 2),
-        ("what", "orderCxl orderCxl", "lines 2, 3", "'what' may mark", 2),
-        ("is_canceled", "0 TRUE", "line 3", "'is_canceled' may mark", 2),
-        ("action,x", "new,Removed ,Removed", "line 3", "'x' may mark", 2),
-        ("id,art", "a,neu a,storno", "line 3", "'id' repeats", 1),
-        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "line 4", "'id' repeats", 2),
-        ("id,OrderHash,code", "1,a,1 2,a,3", "line 3", "'OrderHash' repeats", 2),
+        ("action", "EVENT_NEW CANCEL_REJECTED", "3: column 'action': 'CANCEL_REJECTED' may mark"),
+        ("action", "EVENT_NEW EVENT_CANCEL_ALL", "3: column 'action': 'EVENT_CANCEL_ALL' may mark"),
+        ("action", "EVENT_NEW EVENT_OTHER", "3: column 'action': 'EVENT_OTHER' is an unknown"),
+        ("note", "EVENT_NEW EVENT_CANCEL", "3: column 'note': 'EVENT_CANCEL' may mark a cancel"),
+        ("note", "x amended", "3: column 'note': 'amended' may mark an amendment"),
+        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may mark"),
+        ("is_canceled", "0 TRUE", "3: column 'is_canceled': 'TRUE' may mark"),
+        ("action,x", "new,Removed ,Removed", "3: column 'x': 'Removed' may mark"),
+        ("execType", "0 4", "3: column 'execType': 'cancelled' may mark"),
+        ("id", "a a", "3: column 'id': 'a' repeats"),
+        ("id,art", "a,neu a,storno", "3: column 'id': 'a' repeats"),
+        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "4: column 'id': 'a' repeats"),
+        ("id,OrderHash,code", "1,a,1 2,a,3", "3: column 'OrderHash': 'a' repeats"),
+        ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' ends an order"),
+        ("ordStatus,status", "CANCELED,new NEW,new", "2: column 'ordStatus': 'CANCELED' may"),
+        ("ordStatus,action", "4,new 0,new", "2: column 'ordStatus': 'cancelled' ends"),
+        ("ordStatus,event", "CANCELED,EVENT_NEW", "2: column 'ordStatus': 'CANCELED' ends"),
+        ("ordStatus", "CANCELED SUSPENDED", "3: column 'ordStatus': 'SUSPENDED' is unknown"),
+        ("id,ordStatus", "a,0 a,9", "3: column 'ordStatus': '9' is unknown"),
+        ("id,ordStatus,execType", "a,0,0 a,1,5", "3: column 'execType': 'replaced' changes"),
+        ("id,action", "a,new ,cancel", "3: this cancel or amendment names no order"),
+        ("id,action", "a,cancel a,new", "2: this row cancels or amends 'a' before line 3"),
+        ("id,status", "a,cancelled a,new", "2: this row cancels or amends 'a' before line 3"),
+        ("id,action,sym", "a,cancel, a,new,X b,new,Y", "2: this row cancels or amends 'a'"),
+        ("id,action,origClOrdID", "a,new, b,cancel,a", "3: column 'origClOrdID': 'a' may be"),
     ],
 )
-def test_row_without_an_action_that_may_be_a_cancel_is_placed_with_a_warning(
-    replay: Replay, heads: str, rows: str, line: str, sign: str, resting: int
+def test_table_that_may_hide_a_cancel_or_amendment_is_refused(
+    replay: Replay, heads: str, rows: str, error: str
 ) -> None:
     outcome = replay(bids(heads, rows))
-    assert len(outcome.rows("bids")) == resting
-    assert f"t.csv: {line}: replayed as a new order, although column {sign}" in outcome.stderr
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+def test_open_status_at_another_price_is_refused(replay: Replay) -> None:
+    table = "id,side,price,qty,status\na,buy,10,5,open\na,buy,{},5,open"
+    assert replay(table.format("10.0")).rows("bids") == ["a 10 5"]
+    assert "t.csv:3: column 'price': '9' may amend the order" in replay(table.format(9)).stderr
+
+
+def test_cancel_in_another_symbol_or_of_a_whole_order_is_only_skipped(replay: Replay) -> None:
+    assert replay(bids("id,action,sym", "a,cancel,Y a,new,X")).rows("bids") == ["a 10 1"]
+    assert replay(bids("status", "new cancelled")).rows("bids") == ["line 2 10 1"]
 
 
 @pytest.mark.parametrize("cell", ["Removed", "decrement_and_cancel", "Cancela", "Rejected", "1"])
-@pytest.mark.parametrize("head", ["liquidity", "status", "cancelled", "client order id"])
+@pytest.mark.parametrize("head", ["liquidity", "cancelled", "client order id"])
 def test_own_action_of_a_row_decides_whatever_an_ignored_cell_says(
     replay: Replay, head: str, cell: str
 ) -> None:
@@ -217,7 +242,6 @@ def test_own_action_of_a_row_decides_whatever_an_ignored_cell_says(
     table = f"id,action,side,price,qty,{head}\n" + "".join(f"{row},{cell}\n" for row in rows)
     outcome = replay(table)
     assert (outcome.rows("trades"), outcome.rows("bids")) == (["c a 10 3"], ["c 11 1"])
-    assert "although" not in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -239,7 +263,7 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
 ) -> None:
     outcome = replay(bids(heads, rows))
     assert len(outcome.rows("bids")) == resting
-    assert "ignored columns" in outcome.stderr and "although" not in outcome.stderr
+    assert "ignored columns" in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -256,7 +280,7 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
 def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, rows: str) -> None:
     outcome = replay(bids(heads, rows))
     assert outcome.rows("bids") == ["b 10 1"]
-    assert "although" not in outcome.stderr and outcome.stderr.count("prices in units") == 1
+    assert outcome.stderr.count("prices in units") == 1
 
 
 def test_status_overrides_the_cancel_of_an_event_log(replay: Replay) -> None:
@@ -264,13 +288,10 @@ def test_status_overrides_the_cancel_of_an_event_log(replay: Replay) -> None:
     assert outcome.rows("bids") == ["a 10 1"]
 
 
-def test_table_that_is_invalid_as_an_event_log_is_replayed_without_its_actions(
-    replay: Replay,
-) -> None:
+def test_invalid_amendment_in_an_event_log_is_refused(replay: Replay) -> None:
     rows = "a,EVENT_NEW,limit,buy,10,2\na,EVENT_UPDATE,stop,buy,?,1"
     outcome = replay(f"id,action,type,side,price,qty\n{rows}")
-    assert outcome.rows("bids") == ["a 10 2"]
-    assert "ignored columns: 'action'" in outcome.stderr
+    assert outcome.status == 2 and "t.csv:3: column 'price': '?'" in outcome.stderr
 
 
 def bids(heads: str, rows: str) -> str:
@@ -303,7 +324,7 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
         "a,new,buy,limit,11,1\n"
         '# a comment,"with a quote\n'
         "z,cancel\n"
-        ",cancel\n"
+        "y,amend\n"
         "b,new,sell,stop,9,1\n"
         "id,action,side,type,price,qty\n"
         "c,new,sell,limit,10,1\n"
@@ -313,8 +334,7 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
         "t.csv: line 1: left out: above the table",
         "t.csv: line 5: left out: comment",
         "t.csv: line 9: left out: repeats the header",
-        "t.csv: line 6: left out: a cancelled or amended order that no earlier row places",
-        "t.csv: line 7: left out: a cancel or amendment without an id",
+        "t.csv: lines 6, 7: left out: a cancelled or amended order that no earlier row places",
         "t.csv: line 8: left out: stop, iceberg and auction orders are not supported",
         (
             "t.csv: lines 12, 13, 14, 15, 16, 17, 18, 19, 20, 21 and 2 more: left out: "
@@ -570,28 +590,17 @@ def test_fix_status_is_read_as_the_status(replay: Replay, head: str) -> None:
     assert outcome == replay(f"id,orderID,side,price,orderQty,status\n{rows}")
 
 
-@pytest.mark.parametrize(
-    ("heads", "first", "second"),
-    [
-        ("ordStatus", "CANCELED", "SUSPENDED"),
-        ("ordStatus", "4", "0"),
-        ("ordStatus,status", "CANCELED,new", "NEW,new"),
-        ("ordStatus,action", "CANCELED,new", "NEW,new"),
-        ("ordStatus,event", "CANCELED,EVENT_NEW", "NEW,EVENT_NEW"),
-    ],
-)
-def test_fix_status_is_ignored_with_unknown_values_or_beside_a_status_or_action(
-    replay: Replay, heads: str, first: str, second: str
-) -> None:
-    outcome = replay(f"id,side,price,qty,{heads}\n1,buy,10,2,{first}\n2,sell,10,2,{second}\n")
-    assert outcome.rows("trades") == ["2 1 10 2"]
-    assert "ignored columns: 'ordStatus'" in outcome.stderr
+@pytest.mark.parametrize("code", "48C")
+def test_fix_codes_cancel_and_amend(replay: Replay, code: str) -> None:
+    rows = f"a,sell,10,5,A\na,sell,10,5,0\na,sell,10,5,6\na,sell,10,5,{code}\n"
+    rows += "b,sell,10,5,0\nb,sell,10,5,E\nb,sell,12,4,5\nc,buy,11,5,0"
+    outcome = replay(f"id,side,price,qty,ordStatus\n{rows}")
+    assert (outcome.rows("trades"), outcome.rows("asks")) == ([], ["b 12 4"])
 
 
-def test_fix_status_is_ignored_if_it_would_make_a_row_invalid(replay: Replay) -> None:
+def test_invalid_amendment_by_fix_status_is_refused(replay: Replay) -> None:
     rows = "1,buy,limit,10,2,NEW\n1,buy,market,MKT,2,REPLACED\n"
-    assert replay(f"id,side,type,price,qty,status\n{rows}").status == 2
-    assert replay(f"id,side,type,price,qty,ordStatus\n{rows}").rows("bids") == ["1 10 2"]
+    assert replay(f"id,side,type,price,qty,ordStatus\n{rows}").status == 2
 
 
 @pytest.mark.parametrize(
@@ -622,7 +631,7 @@ def test_ignored_column_that_may_have_symbols_warns_of_one_book(
         ("new_price", "", "30,2,20", ["price"]),
         ("new_price", "30", ",1,20", ["price"]),
         ("NewQty", "0", "30.0,2,1", ["quantity"]),
-        ("neu", "", "30,2,20", ["price and quantity"]),
+        ("neu", "", "30,2,20", ["price or quantity"]),
         ("new_price", "", "20,2,20", []),
         ("new_price", "", "30,1,30", []),
         ("old_price", "", "20,2,30", []),
@@ -630,12 +639,91 @@ def test_ignored_column_that_may_have_symbols_warns_of_one_book(
         ("note", "", "30,1,too large", []),
     ],
 )
-def test_ignored_amount_of_an_amendment_warns_of_what_is_kept(
+def test_amendment_with_a_new_amount_in_an_ignored_column_is_refused(
     replay: Replay, head: str, first_cell: str, amendment: str, kept: list[str]
 ) -> None:
     outcome = replay(
         f"action,id,side,price,qty,{head}\nnew,1,sell,30,2,{first_cell}\namend,1,sell,{amendment}\n"
     )
-    assert outcome.status == 0
-    warning = f"line 3: column '{head}' is ignored: the amendment keeps its (.*); write"
-    assert re.findall(warning, outcome.stderr) == kept
+    assert outcome.status == (2 if kept else 0)
+    error = f"t.csv:3: column '{head}': .* may be the amendment's new (.*); write"
+    assert re.findall(error, outcome.stderr) == kept
+
+
+# ---------------------------------------------------------------- times
+
+
+def timed(heads: str, *times: str) -> list[str]:
+    """Return the lines of a table in which C buys from A only if its times are followed."""
+    orders = "A;sell;10;5", "B;sell;10;5", "C;buy;12;5"
+    rows = [f"{order};{time}" for order, time in zip(orders, times, strict=True)]
+    return [f"id;side;price;qty;{heads}", *rows]
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        "time|9:59:59|10:00|10:00:00.5",
+        "Time|11:59 AM|12:01 PM|1:00 PM",
+        "time|09:30:00.000000001|09:30:00.000000002|09:30:00.00000001",
+        "timestamp|999|1000|1000,5",
+        "ts|1772443800000000001|1772443800000000002|1772443800000000003",
+        "time|2026-03-02T10:30+01:00|2026-03-02 09:31Z|2026-03-02T04:32:00-05:00",
+        "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
+        "Date(UTC)|12/31/2025 9:00 PM|1/2/2026 9:00 AM|1/13/2026 8:00 AM",
+        "Zeit|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
+        "date;time|31/01/26;16:00|01/02/26;09:00|01/02/26;09:01",
+        "time|Mar 2, 2026 09:30 EST|1-Apr-2026 09:30 EST|1 April 2026 09:31 EST",
+        "expire_time;updated_at;created_at|3;3;1|2;2;2|1;1;3",
+    ],
+)
+def test_rows_are_replayed_in_the_order_of_their_times(replay: Replay, columns: str) -> None:
+    head, *rows = timed(*columns.split("|"))
+    for order in ((0, 1, 2), (2, 1, 0), (1, 0, 2)):
+        outcome = replay("\n".join([head, *(rows[at] for at in order)]))
+        assert outcome.rows("trades") == ["C A 10 5"]
+        assert ("oldest first" in outcome.stderr) == (order != (0, 1, 2))
+
+
+def test_equal_times_keep_the_direction_of_the_file(replay: Replay) -> None:
+    head, *rows = timed("time", "9:30", "9:30", "9:31")
+    for lines in (rows, rows[::-1]):
+        assert replay("\n".join([head, *lines])).rows("trades") == ["C A 10 5"]
+
+
+def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> None:
+    head = "id,action,side,price,qty,created_at"
+    rows = ["a,new,sell,10,5,1", "b,new,buy,10,2,2", "a,cancel,,,,1"]
+    assert replay("\n".join([head, *rows])).rows("trades") == ["b a 10 2"]
+    updated = [f"{row},{time}" for time, row in enumerate(rows, 1)]
+    assert replay("\n".join([f"{head},updated_at", *updated[::-1]])).rows("trades") == ["b a 10 2"]
+
+
+@pytest.mark.parametrize(
+    ("columns", "error"),
+    [
+        ("time|9:30|soon|9:32", "3: column 'time': 'soon' is not a time"),
+        ("time|9:30|2026-03-02 9:31|9:32", "3: column 'time': '2026-03-02 9:31' is not a time"),
+        ("time|5|9:31|7", "3: column 'time': '9:31' is not a time"),
+        ("time|9:32||9:30", "3: column 'time': an empty cell is not the time of this row"),
+        ("updated_at|3|2|1", "2: column 'updated_at': '3' is not the time of this row"),
+        ("date|02/03/2026|03/02/2026|04/04/2026", "3: column 'date': '03/02/2026' may begin"),
+        ("time|23:59|23:59:30|00:01", "4: column 'time': '00:01' may belong to another day"),
+        ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
+    ],
+)
+def test_times_that_leave_the_order_in_doubt_are_refused(
+    replay: Replay, columns: str, error: str
+) -> None:
+    outcome = replay("\n".join(timed(*columns.split("|"))))
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+def test_row_without_a_time_keeps_its_place_in_a_sorted_file(replay: Replay) -> None:
+    assert replay("\n".join(timed("time", "9:30", "", "9:32"))).rows("trades") == ["C A 10 5"]
+
+
+def test_lobster_file_with_the_newest_message_first_is_refused(replay: Replay) -> None:
+    outcome = replay("\n".join(MESSAGES.split()[::-1]))
+    assert outcome.status == 2 and "t.csv:2: column 'time': '1.0' is before" in outcome.stderr

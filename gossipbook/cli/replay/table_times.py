@@ -1,0 +1,225 @@
+"""Puts the rows of a table of orders into the order of their times.
+
+Only the order of the times matters, so any unit, epoch and common zone will do. Where the times
+allow more than one order, the file is refused: a guess would give other trades.
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from itertools import pairwise
+
+from gossipbook.cli.replay.table_columns import Table, id_columns
+from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling, warn
+from gossipbook.cli.replay.table_words import is_blank
+from gossipbook.errors import UsageError
+from gossipbook.util.times import parse_time
+
+TIME_NAMES = "event time", "transact time", "time", "timestamp", "date time", "ts", "ts event"
+"""The names of a row's own time, in order of preference."""
+_DATE_NAMES = "date", "trade date", "order date", "day"
+_CREATED = re.compile("creat|placed|submit|entry|entered|^open|^order")
+_UPDATED = re.compile("updat|modif|chang")
+_OTHER_MOMENT = re.compile("expir|valid|until|good|settl|cancel|fill|clos|done|deliver|matur|^end")
+_TIME_HEAD = re.compile("(time|timestamp|(creat|updat|plac|submitt)edat)(utc|[mun]?s)?$")
+
+_NUMBER = re.compile(r"-?\d{1,30}([.,]\d{1,30})?([eE][-+]?\d\d?)?", re.ASCII)
+_CLOCK = re.compile(r"\d\d?:\d\d")
+_DATED_CLOCK = re.compile(r"[\w/.,\- ]{0,20}\d:\d\d[\d:.,+\- ]*[A-Za-z ]{0,8}")
+_YEAR_LAST = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)\b")
+_MONTHS = "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"
+_MONTH = f"(?P<month>{'|'.join(_MONTHS)})[A-Z]*"
+_NAMED_MONTHS = (
+    re.compile(rf"(?P<day>\d\d?)[- ]{_MONTH}[- ](?P<year>\d{{4}}|\d\d)\b"),
+    re.compile(rf"{_MONTH} (?P<day>\d\d?),? (?P<year>\d{{4}})\b"),
+)
+_TWELVE_HOURS = re.compile(r"\b(0?[1-9]|1[0-2])(:[\d:.,]+) ?([AP])M\b")
+_FRACTION = re.compile(r"(?<=:\d\d:\d\d)[.,](\d{1,18})")
+_ZONE_NAME = re.compile(r" (?![AP]M)[A-Z]{2,5}$")
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+_HOUR_S = 3_600
+_OR_REMOVE = "or remove the column to replay the rows from top to bottom"
+
+
+def in_time_order(path: str, table: Table) -> Table:
+    """Return the table with its oldest row first. Raises UsageError if that order is in doubt."""
+    columns = _time_columns(table)
+    if not columns:
+        return table
+    timed = _timed_rows(table, columns)
+    rows = _sorted(timed, columns)
+    if rows == timed:
+        rows = table.rows
+    elif doubtful := _without_own_time(table, timed, columns[-1]):
+        problem = "is not the time of this row, and the file is not sorted"
+        raise columns[-1].error(doubtful[0], f"{problem}; write it under 'time', {_OR_REMOVE}")
+    else:
+        heads = " and ".join(map(str, columns))
+        warn(f"{path}: the rows are replayed in the order of {heads}, oldest first")
+    ignored = [column for column in table.ignored if column not in columns]
+    return table._replace(rows=rows, ignored=ignored)
+
+
+def number_in(text: str) -> Decimal | None:
+    """Return a time that is written as a number, such as seconds since midnight."""
+    return Decimal(text.replace(",", ".")) if _NUMBER.fullmatch(text) else None
+
+
+def _time_columns(table: Table) -> list[Column]:
+    """Return the columns that give a row's time: a date, a time, both or none."""
+    filled = [
+        column
+        for column in table.ignored
+        if any(re.search(r"\d", column.text(row)) for row in table.rows)
+    ]
+
+    def named(names: Sequence[str]) -> list[Column]:
+        heads = [column.head for column in filled]
+        return [filled[column.place] for column in columns_named(heads, names)]
+
+    dates = named(_DATE_NAMES)[:1]
+    times = named(TIME_NAMES)
+    if not times:
+        times = [column for column in filled if column not in dates and _has_times(column, table)]
+        # With several rows for an order, each repeats the time of the order's creation.
+        last_choice = _CREATED if _repeated_ids(table) else _UPDATED
+        times.sort(key=lambda column: bool(last_choice.search(spelling(column.head))))
+    return [*dates, *times[:1]]
+
+
+def _has_times(column: Column, table: Table) -> bool:
+    """Return whether a column's name or its cells show that it has the times of the rows."""
+    head = spelling(re.split(r"[(\[]", column.head)[0])
+    if _OTHER_MOMENT.search(head):
+        return False
+    texts = (text for text in map(column.text, table.rows) if not is_blank(text))
+    return bool(_TIME_HEAD.search(head)) or all(map(_DATED_CLOCK.fullmatch, texts))
+
+
+def _repeated_ids(table: Table) -> Column | None:
+    """Return a column of ids in which an order has several rows."""
+    for column in id_columns(table):
+        ids = [text for text in map(column.text, table.rows) if not is_blank(text)]
+        if len(set(ids)) < len(ids):
+            return column
+    return None
+
+
+def _timed_rows(table: Table, columns: Sequence[Column]) -> list[Row]:
+    """Return the rows that have a time of their own, and not only that of their order."""
+    rows = [row for row in table.rows if not any(is_blank(column.text(row)) for column in columns)]
+    time = columns[-1]
+    ids = _repeated_ids(table) if _CREATED.search(spelling(time.head)) else None
+    if ids is None:
+        return rows
+    first_rows: dict[tuple[str | int, str], Row] = {}
+    for row in rows:
+        first_rows.setdefault((ids.text(row) or row.line, time.text(row)), row)
+    return list(first_rows.values())
+
+
+def _without_own_time(table: Table, timed: Sequence[Row], time: Column) -> list[Row]:
+    """Return the rows whose place among the others is unknown."""
+    if _UPDATED.search(spelling(time.head)) and _repeated_ids(table) is None:
+        return table.rows  # each places an order, which may have been updated much later
+    lines = {row.line for row in timed}
+    return [row for row in table.rows if row.line not in lines]
+
+
+def _sorted(rows: list[Row], columns: Sequence[Column]) -> list[Row]:
+    """Sort rows by their times, and try both readings of a date such as 02/03/2026."""
+    readings = [True]
+    if any(_YEAR_LAST.match(column.text(row)) for row in rows[:1] for column in columns):
+        readings.append(False)
+    orders, errors = [], []
+    for is_day_first in readings:
+        try:
+            orders.append(_sorted_as(rows, columns, is_day_first=is_day_first))
+        except UsageError as error:
+            errors.append(error)
+    if not orders:
+        raise errors[0]
+    for row, other in zip(orders[0], orders[-1], strict=True):
+        if row != other:
+            raise columns[0].error(
+                row, f"may begin with the day or the month; write year-month-day, {_OR_REMOVE}"
+            )
+    return orders[0]
+
+
+def _sorted_as(rows: list[Row], columns: Sequence[Column], *, is_day_first: bool) -> list[Row]:
+    by_column = [_times_of(column, rows, is_day_first=is_day_first) for column in columns]
+    times = list(zip(*by_column, strict=True))
+    rises = sum(before < after for before, after in pairwise(times))
+    falls = sum(before > after for before, after in pairwise(times))
+    if not falls:
+        return rows
+    timed = list(zip(times, rows, strict=True))
+    if falls > rises:  # the newest row is first, so also among rows with equal times
+        timed.reverse()
+    if len(columns) == 1 and _CLOCK.match(columns[0].text(rows[0])):
+        for ((before,), _), ((after,), row) in pairwise(timed):
+            if not -_HOUR_S < after - before < 12 * _HOUR_S:
+                raise columns[0].error(
+                    row, f"may belong to another day; add a column 'date', {_OR_REMOVE}"
+                )
+    return [row for _, row in sorted(timed, key=lambda pair: pair[0])]
+
+
+def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> list[Decimal]:
+    """Return a number for each row that sorts as its cell does. Raises UsageError."""
+    texts = [column.text(row).upper() for row in rows]
+    if len(set(texts)) < 2:
+        return [Decimal()] * len(rows)
+    is_number = number_in(texts[0]) is not None
+    is_clock = bool(_CLOCK.match(texts[0]))
+    zone = _ZONE_NAME.search(texts[0])  # a zone that all rows share does not affect their order
+    has_one_zone = zone is not None and all(text.endswith(zone[0]) for text in texts)
+    times = []
+    for row, text in zip(rows, texts, strict=True):
+        time = None
+        if is_number:
+            time = number_in(text)
+        elif is_clock == bool(_CLOCK.match(text)):
+            bare = _ZONE_NAME.sub("", text) if has_one_zone else text
+            time = _seconds(f"1970-01-01 {bare}" if is_clock else bare, is_day_first=is_day_first)
+        if time is None:
+            raise column.error(
+                row,
+                "is not a time in the form of the other rows; write all of them as "
+                f"2026-03-02 09:30:00.5, as 09:30:00.5 or as numbers, {_OR_REMOVE}",
+            )
+        times.append(time)
+    return times
+
+
+def _seconds(text: str, *, is_day_first: bool) -> Decimal | None:
+    """Return the seconds since 1970 of a date, which a time of day may follow; None if invalid."""
+    text = _TWELVE_HOURS.sub(_as_24_hours, _with_iso_date(text, is_day_first=is_day_first))
+    fraction = _FRACTION.search(text)  # a datetime would lose its nanoseconds
+    with suppress(UsageError):
+        whole = (parse_time(_FRACTION.sub("", text)) - _EPOCH).total_seconds()
+        return int(whole) + Decimal(f"0.{fraction[1] if fraction else 0}")
+    return None
+
+
+def _with_iso_date(text: str, *, is_day_first: bool) -> str:
+    """Rewrite the date at the start of a text as year-month-day."""
+    if match := _YEAR_LAST.match(text):
+        day, separator, month, year = match.groups()
+        if not is_day_first and separator != ".":  # nobody writes month.day.year
+            day, month = month, day
+    elif match := _NAMED_MONTHS[0].match(text) or _NAMED_MONTHS[1].match(text):
+        day, month, year = match["day"], str(_MONTHS.index(match["month"]) + 1), match["year"]
+    else:
+        return re.sub(r"^(\d{8})-", r"\1 ", text)  # FIX writes 20260302-09:30:00
+    century = "20" if len(year) == 2 else ""
+    return f"{century}{year}-{month}-{day}{text[match.end() :]}"
+
+
+def _as_24_hours(match: re.Match[str]) -> str:
+    hour, rest, half = match.groups()
+    return f"{int(hour) % 12 + (12 if half == 'P' else 0)}{rest}"
