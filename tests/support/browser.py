@@ -71,6 +71,7 @@ def pages(browser: Browser, *links: str, **options: Any) -> Iterator[list[Page]]
 
 def place(page: Page, side: str, quantity: str, price: str) -> None:
     """Submit a limit order by keyboard only, from wherever the focus is."""
+    page.keyboard.press("Escape")
     page.keyboard.press(side[0])
     page.keyboard.type(quantity)
     page.keyboard.press("Tab")

@@ -3,10 +3,10 @@
 import { isConfirmed } from "./confirmation.js";
 import { compare, grouped, multiply, subtract } from "./decimals.js";
 import { $, write } from "./elements.js";
-import { commaWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
+import { fillIn, groupingWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
+import { orderWarnings } from "./order_check.js";
 import { numberOf, REASONS, whatOf } from "./order_text.js";
-import { priceWarnings } from "./price_check.js";
-import { amendOrder } from "./writes.js";
+import { amendOrder, failureText } from "./writes.js";
 
 const dialog = $("#amendment");
 const form = $("#amendment form");
@@ -14,10 +14,14 @@ const { remaining: quantityField, limit: priceField } = form.elements;
 
 let editing = null; // the order as it was when the dialog opened, and its market
 let isSending = false;
+let failure = null;
 
 // `amended` is called with the order after a successful change.
 export function setUpAmendment(amended) {
-  form.oninput = drawValue;
+  form.oninput = () => {
+    if (!failure?.doubt) failure = null;
+    drawAmendment();
+  };
   quantityField.onkeydown = (event) => stepByKey(event, editing.market.lot_size);
   priceField.onkeydown = (event) => stepByKey(event, editing.market.tick_size);
   $("#keep").onclick = () => dialog.close();
@@ -33,7 +37,8 @@ export function setUpAmendment(amended) {
         amended(order);
       }
     } catch (error) {
-      write($("#amendment .error"), error.message);
+      failure = error;
+      drawAmendment();
       if (!dialog.open) dialog.showModal();
     }
     isSending = $("#keep").disabled = false;
@@ -44,15 +49,16 @@ export function startAmendment(order, market) {
   if (isSending) return;
   editing = { order, market };
   write($("#amendment h2"), `Amend ${numberOf(order)}: ${whatOf(order)} in ${order.market}`);
-  write($("#amendment .error"), "");
-  quantityField.value = order.remaining;
-  priceField.value = order.price;
-  drawValue();
+  failure = null;
+  fillIn(quantityField, order.remaining);
+  fillIn(priceField, order.price);
+  drawAmendment();
   dialog.showModal();
   priceField.select();
 }
 
-function drawValue() {
+export function drawAmendment() {
+  write($("#amendment .error"), failure ? failureText(failure) : "");
   const [quantity, price] = [quantityField, priceField].map(numberIn);
   write($("#amended-value"), quantity && price ? grouped(multiply(quantity, price)) : "–");
 }
@@ -65,8 +71,8 @@ async function send({ order, market }) {
   if (!Object.keys(change).length) throw new Error("Change the quantity or the price.");
 
   const wanted = { side: order.side, quantity, price };
-  const warnings = commaWarnings(quantityField, priceField);
-  if (change.price) warnings.push(...(await priceWarnings(wanted, market)));
+  const warnings = groupingWarnings(quantityField, priceField);
+  warnings.push(...(await orderWarnings(wanted, market, change)));
   if (!(await isConfirmed(`Amend ${numberOf(order)} to ${whatOf(wanted)}?`, warnings))) return null;
 
   const amended = await amendOrder(order.id, change);

@@ -5,6 +5,8 @@ import { recall, remember } from "./memory.js";
 const TIMEOUT_MS = 10_000;
 export const MAX_TRADES = 1000; // in one response
 
+let openedStreams = 0;
+
 // Return the stored token, which came from the link that the peer printed.
 export function token() {
   return recall("token");
@@ -13,11 +15,19 @@ export function token() {
 // A failed request. `status` is 0 if no response came from the peer, and `code` is its error's name.
 // If trades are gone, `since` is the number from which the ledger can be read.
 export class RequestError extends Error {
+  #openedStreams = openedStreams;
+
   constructor(message, status = 0, { error = null, since = null } = {}) {
     super(message);
     this.status = status;
     this.code = error;
     this.since = since;
+  }
+
+  // Whether the cause has gone: the page has a token again, or has reconnected to the peer.
+  get isOver() {
+    if (this.status === 401) return token() !== null;
+    return (this.status === 0 || this.status > 500) && openedStreams > this.#openedStreams;
   }
 
   // Whether a write may have taken effect despite the error.
@@ -60,7 +70,8 @@ export async function request(method, route, { query, body, timeoutMs = TIMEOUT_
 export function openStream(query) {
   const url = new URL(`api/stream?${query}`, location.href);
   url.protocol = url.protocol.replace("http", "ws");
-  if (!token()) return new WebSocket(url);
   const encoded = encodeURIComponent(token()).replaceAll("(", "%28").replaceAll(")", "%29");
-  return new WebSocket(url, ["gossipbook", `token.${encoded}`]);
+  const socket = new WebSocket(url, token() ? ["gossipbook", `token.${encoded}`] : []);
+  socket.addEventListener("open", () => openedStreams++);
+  return socket;
 }

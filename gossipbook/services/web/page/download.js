@@ -18,6 +18,19 @@ const UNRESOLVED = "A retired key has no known successor. If it was yours, its f
 const TOO_MANY =
   "The file has only your newest 1,000 trades. `gossipbook trades STORE --tentative` exports all.";
 const NOT_LISTED = "The file lacks older fills, such as those from before the network's continuation.";
+const STALLED = "Finality is stalled, so download again once it has resumed.";
+const BEHIND = "The peer has not caught up, so the file may lack the newest fills.";
+const CUT_OFF = "The peer is cut off or catching up, so other peers may have other fills.";
+const CONDITIONS = {
+  [STALLED]: (peer) => peer.finality.stalled,
+  [BEHIND]: (peer) => !peer.caught_up,
+  [CUT_OFF]: (peer) => !peer.caught_up || peer.unreachable.length > 0,
+};
+
+// Return whether a download's warning is true of the peer now. One about the file always is.
+export function holds(warning, peer) {
+  return CONDITIONS[warning]?.(peer) ?? true;
+}
 
 // Return sentences about what the file lacks. Throws if a page cannot be read for any other reason
 // than that its trades are gone: a partial file could be mistaken for a complete one.
@@ -37,10 +50,9 @@ export async function downloadTentative(market) {
   const { trades, fills, isComplete } = await readTentative(market, peer, MAX_TRADES);
   const rows = fills.map((fill) => ({ ...fill, state: "tentative" }));
   save(`tentative-fills-${market}${isComplete ? "" : "-newest"}`, rows, "state");
-  const isCurrent = peer.caught_up && !peer.unreachable.length;
   return [
     !isComplete && (trades.length === MAX_TRADES ? TOO_MANY : NOT_LISTED),
-    !isCurrent && "The peer is cut off or catching up, so other peers may have other fills.",
+    holds(CUT_OFF, peer) && CUT_OFF,
   ].filter(Boolean);
 }
 
@@ -82,7 +94,6 @@ async function finalityWarnings(market) {
   const hasTentative = ["bought", "sold"].some((side) => all[side] !== final[side]);
   return [
     hasTentative && "The file lacks your fills that are not final yet.",
-    peer.finality.stalled && "Finality is stalled, so download again once it has resumed.",
-    !peer.caught_up && "The peer has not caught up, so the file may lack the newest fills.",
+    ...[STALLED, BEHIND].filter((warning) => holds(warning, peer)),
   ].filter(Boolean);
 }

@@ -3,29 +3,34 @@
 // replace the ledger's.
 
 import { SHOWN_FILLS } from "./account.js";
-import { downloadFills, downloadTentative } from "./download.js";
+import { downloadFills, downloadTentative, holds } from "./download.js";
 import { grouped } from "./decimals.js";
 import { $, byTime, fill, make, moment, write } from "./elements.js";
 import { nameOf } from "./peers.js";
 import { fillsOf } from "./tentative_fills.js";
 
-let download = { isRunning: false, market: null, problem: "" };
+let download = { isRunning: false, market: null, warnings: [], error: null };
 
 export function setUpFills(state, redraw) {
   $("#download").onclick = async () => {
     if (download.isRunning) return;
     const { market } = state.market;
-    download = { isRunning: true, market, problem: "" };
+    download = { isRunning: true, market, warnings: [], error: null };
     redraw();
     try {
       const save = state.peer.finality ? downloadFills : downloadTentative;
-      download.problem = (await save(market, state.peer)).join(" ");
+      download.warnings = await save(market, state.peer);
     } catch (error) {
-      download.problem = `Nothing was downloaded: ${error.message}`;
+      download.error = error;
     }
     download.isRunning = false;
     redraw();
   };
+}
+
+// Drop the warnings of the latest download that a new status of the peer has outdated.
+export function followPeer(peer) {
+  download.warnings = download.warnings.filter((warning) => holds(warning, peer));
 }
 
 // Return the known fills, newest first. A self-trade yields two fills.
@@ -48,7 +53,7 @@ export function drawFills({ peer, view, fills, account, mayTrade }) {
   const isTentative = !!peer && !peer.finality;
   const { value } = account.fills;
   const lacksOlder = value?.market === view?.market && value?.isComplete === false;
-  const show = (row, own) => showRow(row, own, isTentative ? "tentative" : "not final");
+  const show = (row, own) => showRow(row, own, peer);
   fill($("#fills tbody"), shown, { key: keyOf, create: createRow, show });
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
@@ -58,8 +63,13 @@ export function drawFills({ peer, view, fills, account, mayTrade }) {
   $("#download").hidden = !peer;
   $("#download").title = `All ${isTentative ? "tentative" : "final"} fills in this market`;
   write($("#download"), download.isRunning ? "Downloading …" : "Download CSV");
-  const problem = download.market === view?.market && download.problem;
+  const problem = download.market === view?.market && downloadProblem();
   write($("#fills .error"), problem || missing);
+}
+
+function downloadProblem() {
+  const { warnings, error } = download;
+  return error && !error.isOver ? `Nothing was downloaded: ${error.message}` : warnings.join(" ");
 }
 
 // Return a sentence about the fills that could not be read, or "".
@@ -78,14 +88,16 @@ function createRow() {
   return make("tr", {}, make("td"), make("td"), make("td"), make("td", {}, ...mark));
 }
 
-function showRow(row, own, wordForTentative) {
+function showRow(row, own, peer) {
   const { side, quantity, price, counterparty, counterparty_name, time, final } = own;
   const [what, who, when, state] = row.children;
   row.className = final ? "final" : "";
   what.className = side;
   write(what, `${side === "buy" ? "bought" : "sold"} ${grouped(quantity)} at ${grouped(price)}`);
-  write(who, nameOf({ name: counterparty_name, peer_id: counterparty }));
+  const name = counterparty_name ?? (counterparty === peer.peer_id ? "yourself" : null);
+  write(who, nameOf({ name, peer_id: counterparty }));
   who.title = `${who.textContent}\n${counterparty}`;
   write(when, moment(time));
-  write(state.lastChild, final ? "final" : wordForTentative);
+  const tentative = peer.finality ? "not final" : "tentative";
+  write(state.lastChild, final ? "final" : tentative);
 }

@@ -12,7 +12,7 @@ const list = $("#orders ul");
 let state, redraw;
 let shown = [];
 let holdTimer = null; // runs while the pointer is active in the list
-let error = "";
+let failure = null; // of the latest cancellation: { text }, with the `error` and `id` of a request
 const cancelling = new Set();
 
 export function setUpOrders(pageState, redrawPage) {
@@ -25,7 +25,9 @@ export function drawOrders({ market, view, mayTrade }) {
   shown = holdTimer ? inPlace(currentOrders()) : currentOrders();
   fill(list, shown, { key: ({ id }) => id, create: createRow, show: showRow });
   write($("#orders h2"), mayTrade ? "Your orders" : "Orders of this peer");
-  write($("#orders .error"), error);
+  const isSettled = shown.some((order) => order.id === failure?.id && !isOpen(order));
+  if (failure?.error?.isOver || isSettled) failure = null; // the list shows what is still open
+  write($("#orders .error"), failure?.text ?? "");
   $("#orders .empty").hidden = !view || shown.length > 0;
   const here = shown.filter((order) => isOpen(order) && order.market === market.market);
   $("#cancel-all").hidden = !mayTrade || here.length < 2;
@@ -108,17 +110,17 @@ function showRow(row, order) {
 async function cancel(id) {
   if (cancelling.has(id)) return;
   cancelling.add(id);
-  await attempt(() => cancelOrder(id));
+  await attempt(() => cancelOrder(id), id);
   cancelling.delete(id);
 }
 
-async function attempt(cancellation) {
+async function attempt(cancellation, id) {
   try {
     const { refused } = await cancellation();
     const hasFailed = refused && refused !== "already-cancelled";
-    error = hasFailed ? `Not cancelled: ${REASONS[refused] ?? refused}.` : "";
-  } catch (failure) {
-    error = `Cancellation failed: ${failure.message}`;
+    failure = hasFailed ? { text: `Not cancelled: ${REASONS[refused] ?? refused}.` } : null;
+  } catch (error) {
+    failure = { text: `Cancellation failed: ${error.message}`, error, id };
   }
   state.account.orders.refresh();
   redraw();

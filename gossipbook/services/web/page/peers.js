@@ -5,7 +5,8 @@ import { $, clock, fill, make, write } from "./elements.js";
 
 const NEWS = 20;
 
-export function drawPeers({ peer }) {
+export function drawPeers({ peer: latest, lost: isStale }) {
+  const peer = isStale ? null : latest; // its links may have changed since
   const links = peer?.links ?? [];
   const own = { ...peer, isOwn: true };
   const lost = peer?.finality ? [] : (peer?.unreachable ?? []);
@@ -15,7 +16,7 @@ export function drawPeers({ peer }) {
     create: () => make("li", {}, make("i"), make("span"), make("small")),
     show: (item, other) => (other.isUnreachable ? showUnreachable : showPeer)(item, other),
   });
-  write($("#agreement"), peer ? agreement(links, lost) : "");
+  write($("#agreement"), peer ? agreement(links, lost) : "unknown");
 }
 
 export function addEvent(text) {

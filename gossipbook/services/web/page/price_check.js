@@ -1,12 +1,15 @@
-// The check against mistyped prices: what an order would trade, and whether that is far from the
-// best price. The book may change before the order arrives, so this is an estimate.
+// The check against mistyped prices: what an order would trade, and whether that or its limit is far
+// from the best price or from the last one.
 
-import { get } from "./api.js";
 import { add, compare, grouped, isZero, multiply, subtract } from "./decimals.js";
 import { averagePrice } from "./position.js";
 
 const LIMITS = { buy: "1.05", sell: "0.95" }; // times the best price
-const MAX_LEVELS = 1000; // the API's limit
+// The best price may be a slip itself. This check is wider, so that it spares an ordinary spread.
+const LAST_LIMITS = { buy: "1.25", sell: "0.75" }; // times the last price
+// Such an order loses nothing, but a digit is probably missing or doubled.
+const PASSIVE_LIMITS = { buy: "0.5", sell: "2" };
+export const MAX_LEVELS = 1000; // the API's limit
 
 // Match an order against the opposite side's levels, best first. Return the quantity and value that
 // would trade, the worst price among them, and the quantity that is left.
@@ -23,18 +26,38 @@ export function sweep({ side, price: limit, quantity }, levels) {
   return result;
 }
 
-// Return the warnings that the user has to confirm. The book is requested, since the page's copy may
-// be stale, or of another market.
-export async function priceWarnings(order, { market, tick_size }) {
+// Return the warnings that the user has to confirm. `own` and `opposite` are the levels of the
+// order's side and of the other, and `last` is the price of the latest trade, if there is one.
+export function priceWarnings(order, { own, opposite, last }, { tick_size }) {
   const { side, price } = order;
-  const { bids, asks } = await get("book", { market, levels: MAX_LEVELS });
-  const [own, opposite] = side === "buy" ? [bids, asks] : [asks, bids];
-  const best = (opposite[0] ?? own[0])?.[0];
-  const { quantity, value, worst, left } = sweep(order, opposite);
-  if (!best || (order.post_only && worst)) return []; // a post-only order that crosses is rejected
+  const swept = sweep(order, opposite);
+  if (order.post_only && swept.worst) return []; // a post-only order that crosses is rejected
+  const [bestOwn, bestOpposite] = [own[0]?.[0], opposite[0]?.[0]];
+  const isLastNearer = last && !bestOpposite && !(bestOwn && isWorse(side, bestOwn, last));
+  const best = isLastNearer ? last : (bestOpposite ?? bestOwn);
+  if (!best) return [];
 
-  const isFar = (other) => other && isWorse(side, other, multiply(best, LIMITS[side]));
-  const far = `more than 5\u202f% ${side === "buy" ? "above" : "below"} the best price, ${grouped(best)}`;
+  const beyond = (percent, name, reference) =>
+    `more than ${percent}\u202f% ${side === "buy" ? "above" : "below"} the ${name} price, ${grouped(reference)}`;
+  const bounds = [[multiply(best, LIMITS[side]), beyond(5, isLastNearer ? "last" : "best", best)]];
+  if (last) bounds.push([multiply(last, LAST_LIMITS[side]), beyond(25, "last", last)]);
+  for (const [bound, far] of bounds) {
+    const warnings = warningsBeyond(bound, far, { order, swept, opposite, tick_size });
+    if (warnings.length) return warnings;
+  }
+
+  const usual = last ?? bestOwn ?? bestOpposite;
+  const rests = price && !order.time_in_force && !swept.worst;
+  if (!rests || !isWorse(side, multiply(usual, PASSIVE_LIMITS[side]), price)) return [];
+  const far = `${side === "buy" ? "less than half" : "more than twice"} the ${last ? "last" : "best"} price`;
+  return [`It would rest in the book at ${grouped(price)}: ${far}, ${grouped(usual)}.`];
+}
+
+// Return the warnings for what would trade or rest beyond the price `bound`, which `far` describes.
+function warningsBeyond(bound, far, { order, swept, opposite, tick_size }) {
+  const { side, price } = order;
+  const { quantity, value, worst, left } = swept;
+  const isFar = (other) => other && isWorse(side, other, bound);
   const warnings = [];
   if (isFar(worst))
     warnings.push(
@@ -50,6 +73,7 @@ export async function priceWarnings(order, { market, tick_size }) {
   return warnings;
 }
 
-function isWorse(side, price, than) {
+// Return whether `price` is worse than `than` for an order of this side.
+export function isWorse(side, price, than) {
   return compare(price, than) === (side === "buy" ? 1 : -1);
 }

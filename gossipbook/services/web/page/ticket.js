@@ -1,20 +1,23 @@
 // The form for new orders.
 
+import { RequestError } from "./api.js";
 import { isConfirmed } from "./confirmation.js";
 import { compare, grouped, isZero, multiply } from "./decimals.js";
 import { $, write } from "./elements.js";
-import { commaWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
+import { fillIn, groupingWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
+import { orderWarnings } from "./order_check.js";
 import { numberOf, stateOf, whatOf } from "./order_text.js";
-import { priceWarnings, sweep } from "./price_check.js";
+import { sweep } from "./price_check.js";
 import { whyClosed } from "./terms.js";
-import { placeOrder } from "./writes.js";
+import { failureText, placeOrder } from "./writes.js";
 
 const HOW_TO_TRADE =
   "To trade, add #token=TOKEN to this page's address. When the peer started, it printed that " +
   "link, or the file with the token.";
+const AWAITS_CHECK = "nothing can be signed before another peer"; // how that obstacle begins
 const form = $("#ticket form");
 
-let answer = { text: "" }; // the latest result: { text, isBad } or { order }
+let answer = { text: "" }; // the latest result: { text, isBad }, { error } or { order }
 let isSending = false;
 let isEdited = false; // since the last order was read from the form
 let interruptedIn = null; // the round that ended while an order was being typed
@@ -23,17 +26,20 @@ export function setUpTicket(state, redraw) {
   form.onsubmit = async (event) => {
     event.preventDefault();
     if (isSending) return;
+    if (answer.order && !isEdited && !form.quantity.value) return startOrder(); // a second Enter
     isSending = true;
     try {
       await send(state.market);
     } catch (error) {
-      answer = { text: error.message, isBad: true };
+      answer = { error };
+      $("#answer").scrollIntoView({ block: "nearest" }); // on a phone, it may be below the screen
     }
     isSending = false;
     redraw();
   };
   form.oninput = () => {
     isEdited = true;
+    if (answer.error && !(answer.error instanceof RequestError)) answer = { text: "" };
     redraw();
   };
   form.quantity.onkeydown = (event) => stepByKey(event, state.market?.lot_size);
@@ -53,7 +59,10 @@ export function drawTicket(state) {
   form.price.placeholder = market ? `tick ${market.tick_size}` : "";
   form.quantity.placeholder = market ? `lot ${market.lot_size}` : "";
   write($("#value"), valueOfOrder(view));
+  if (peer?.obstacle && answer.error?.status === 503 && !answer.error.doubt)
+    answer = { text: "Not sent." }; // the obstacle is shown while it lasts
   const { text, isBad } = currentAnswer(state);
+  $("#answer").title = peer?.obstacle ?? "";
   write($("#answer"), text);
   $("#answer").classList.toggle("bad", !!isBad);
 }
@@ -67,10 +76,15 @@ export function startOrder(side) {
   form.quantity.select();
 }
 
+// Return whether a field is the one in which an order begins, with nothing that typing would keep.
+export function isAtStartOfOrder(field) {
+  return field === form.quantity && field.selectionEnd - field.selectionStart === field.value.length;
+}
+
 export function fillInPrice(price) {
   if (form.elements.kind.value === "market") form.elements.kind.value = "limit";
   form.price.disabled = false;
-  form.price.value = price;
+  fillIn(form.price, price);
   form.dispatchEvent(new Event("input"));
   startOrder();
 }
@@ -98,8 +112,12 @@ export function report(order) {
 }
 
 function currentAnswer({ peer, view, fills, mayTrade }) {
-  if (!mayTrade) return { text: answer.isBad ? `${answer.text} ${HOW_TO_TRADE}` : HOW_TO_TRADE };
+  const { error } = answer;
+  if (!mayTrade) return { text: error ? `${failureText(error)} ${HOW_TO_TRADE}` : HOW_TO_TRADE };
+  if (peer?.obstacle?.startsWith(AWAITS_CHECK))
+    return { text: "Orders must wait until another peer has confirmed your earlier ones." };
   if (peer?.obstacle) return { text: peer.obstacle };
+  if (error) return { text: failureText(error), isBad: !error.isOver || !!error.doubt };
   if (!answer.order) return answer;
   const order = view?.orders.get(answer.order.id) ?? answer.order;
   const name = [numberOf(order), whatOf(order)].filter(Boolean).join(" ");
@@ -124,11 +142,11 @@ function valueOfOrder(view) {
 async function send(market) {
   const order = read(market);
   const typed = form.quantity.value;
-  const warnings = commaWarnings(form.quantity, form.price);
+  const warnings = groupingWarnings(form.quantity, form.price);
   const lastRound = interruptedIn;
   if (lastRound) warnings.push(`You began to type an order in ${lastRound}, which is over.`);
   isEdited = false;
-  warnings.push(...(await priceWarnings(order, market)));
+  warnings.push(...(await orderWarnings(order, market)));
   const question = `${whatOf(order).replace(/^./, (first) => first.toUpperCase())} in ${order.market}?`;
   const maySend = await isConfirmed(question, warnings);
   if (interruptedIn === lastRound) interruptedIn = null;

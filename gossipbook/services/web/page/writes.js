@@ -29,6 +29,12 @@ export function cancelOrders(market) {
   return request("DELETE", "orders", { query: { market } });
 }
 
+// Return what is still true of a failed order or amendment.
+export function failureText(error) {
+  if (!error.isOver) return error.message;
+  return error.doubt ? `There was no confirmation. ${error.doubt}` : "Not sent.";
+}
+
 // Call `send` with a client_id until the peer responds. A refused retry does not rule out earlier
 // attempts, so the id is then kept for the user's next try. Another write to the target replaces it.
 async function submit(target, command, send) {
@@ -48,7 +54,8 @@ async function submit(target, command, send) {
       }
       if (mayBeApplied && error.code !== "ClientIdTooOld") {
         undecided.set(target, { text, clientId });
-        error.message += " It may have arrived. Try again: it is not applied twice.";
+        error.doubt = "It may have arrived. Try again: it is not applied twice.";
+        error.message += ` ${error.doubt}`;
       }
       throw error;
     }

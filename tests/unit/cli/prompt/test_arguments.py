@@ -19,6 +19,7 @@ pytestmark = virtual_time
         ("byu 1 2", "No such command 'byu'. Did you mean 'buy'"),
         ("buy", "Missing argument 'AMOUNT'; see `help buy`"),
         ("buy a 50", "'a' is not a number; write plain digits"),
+        ("buy 1,000 50", "'1,000' is ambiguous; write 1000, or 1.000 for a fraction"),
         ("buy 1 50,5", "'50,5' is not a number; write plain digits and a point"),
         ("buy 1 \u0663", "is not a number"),  # a digit of another script
         ("buy 1 2 now", "'now' is not one of 'ioc', 'fok', 'post'"),

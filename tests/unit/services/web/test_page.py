@@ -88,6 +88,7 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         expect(bob.locator("#notice")).to_contain_text("Cut off")
         place(bob, "buy", "2", "100")
         expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("2")
+        alice.keyboard.press("Escape")
         alice.keyboard.press("x")
         expect(alice.locator("#orders .state")).to_contain_text("the rest cancelled")
 

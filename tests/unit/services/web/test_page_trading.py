@@ -175,7 +175,107 @@ def test_order_more_than_five_percent_beyond_the_best_price_needs_confirmation(
     place(page, "sell", "2", "1")
     expect(page.locator("#answer")).to_contain_text("filled · average price 97.50")
     place(page, "buy", "3", "210")
+    expect(page.get_by_role("alertdialog")).to_contain_text("25 % above the last price, 95.00")
+    page.get_by_role("button", name="Send anyway").click()
     expect(page.locator("#answer")).to_contain_text("2 of 3 filled · average price 205.00")
+
+
+def trade_at_50(shop: Shop) -> None:
+    """Let 10 TEA trade at 50, which leaves the book empty."""
+    shop.place(shop.bob, tea("sell", "50", 10))
+    shop.place(shop.alice, tea("buy", "50", 10))
+
+
+def test_price_far_from_the_last_one_needs_confirmation(shop: Shop, page: Page) -> None:
+    trade_at_50(shop)
+    for side, price, warning in [
+        ("buy", "500", "at 500: more than 5 % above the last price, 50.00"),
+        ("sell", "5", "at 5: more than 5 % below the last price, 50.00"),
+        ("buy", "5", "at 5: less than half the last price, 50.00"),
+        ("sell", "500", "at 500: more than twice the last price, 50.00"),
+    ]:
+        place(page, side, "10", price)
+        decline(page, warning)
+
+    shop.place(shop.bob, tea("buy", "5", 1))  # somebody's slip is no reference
+    place(page, "buy", "1", "50")
+    expect(page.locator("#answer")).to_contain_text("buy 1 at 50.00: open")
+
+    shop.place(shop.bob, tea("sell", "5000", 1))
+    page.get_by_label("Type").select_option("market")
+    page.get_by_label("Quantity").fill("1")
+    page.keyboard.press("Enter")
+    decline(page, "up to 5 000.00: more than 25 % above the last price, 50.00")
+    assert shop.open_orders() == [(1, 50)]
+
+
+def test_huge_quantity_needs_confirmation(shop: Shop, page: Page) -> None:
+    place(page, "buy", "1001", "50")
+    decline(page, "1 001 is large for the first order of a market")
+    trade_at_50(shop)
+    place(page, "buy", "101", "50")
+    decline(page, "10 times the largest recent one, 10. The order's value is 5 050.")
+    place(page, "buy", "100", "50")
+
+    page.get_by_role("button", name="Amend #2").click()
+    page.get_by_label("Remaining").fill("1000000000")
+    page.keyboard.press("Enter")
+    decline(page, "The quantity 1 000 000 000 is more than 10 times")
+    assert shop.open_orders() == [(100, 50)]
+
+
+def test_order_that_would_match_an_own_one_needs_confirmation(shop: Shop, page: Page) -> None:
+    shop.place(shop.bob, tea("sell", "50", 1))
+    shop.place(shop.alice, tea("sell", "51", 5))
+    place(page, "buy", "2", "51")
+    decline(page, "It may match your own order #1, sell 5 at 51.00.")
+    place(page, "buy", "1", "51")  # which Bob's offer fills
+    expect(page.locator("#answer")).to_contain_text("filled · average price 50.00")
+
+
+def test_letter_in_a_number_is_no_shortcut(shop: Shop, page: Page) -> None:
+    answer = page.locator("#answer")
+    place(page, "buy", "1", "50")
+    expect(answer).to_contain_text("#1 buy 1 at 50.00: open")
+    page.keyboard.press("Enter")
+    page.evaluate("new Promise(requestAnimationFrame)")
+    expect(answer).to_contain_text("#1 buy 1 at 50.00: open")
+
+    for quantity in ("2x", "x", "5s", "5 lots", "2m", "10 50"):
+        place(page, "buy", quantity, "50")
+        expect(answer).to_have_text(
+            f"The quantity “{quantity}” is not a number. Write one such as 12."
+        )
+    place(page, "buy", "2", "s50x")
+    expect(answer).to_contain_text("The price “s50x” is not a number")
+    place(page, "buy", "-1", "50")
+    expect(answer).to_have_text("The quantity must be above 0.")
+    expect(page.locator("#send")).to_have_text("Buy")
+    assert shop.open_orders() == [(1, 50)]
+
+    page.get_by_label("Quantity").fill("")
+    expect(answer).to_be_empty()
+    page.keyboard.type("s2")  # in the empty field, S still begins an order
+    expect(page.locator("#send")).to_have_text("Sell")
+    expect(page.get_by_label("Quantity")).to_have_value("2")
+
+
+def test_point_before_three_digits_needs_confirmation_in_a_german_browser(
+    browser: Browser, shop: Shop
+) -> None:
+    with pages(browser, f"{shop.link}&market=JAM", locale="de-DE") as (page,):
+        place(page, "sell", "2.000", "7")
+        expect(page.get_by_role("alertdialog")).to_contain_text("Sell 2 at 7 in JAM?")
+        decline(page, "“2.000” is read as 2, not as 2 000.")
+        place(page, "sell", "2", "1.250")
+        decline(page, "“1.250” is read as 1,250, not as 1 250.")
+        place(page, "sell", "2", "1,250")
+
+        page.get_by_role("button", name="Amend #1").click()
+        page.get_by_label("Remaining").fill("1")  # the page has written the price as 1.250
+        page.keyboard.press("Enter")
+        expect(page.locator("#amendment")).to_be_hidden()
+        assert shop.open_orders() == [(1, Decimal("1.25"))]
 
 
 # ---------------------------------------------------------------- open orders
@@ -222,7 +322,7 @@ def test_second_click_on_cancel_cancels_no_other_order(
 
     page.mouse.down(click_count=second_click_count)
     page.mouse.up(click_count=second_click_count)
-    place(page, "sell", "1", "9")  # a second cancellation would have been sent before this
+    place(page, "sell", "1", "4")  # a second cancellation would have been sent before this
     expect(rows).to_have_count(4)
     assert len(shop.open_orders()) == 3
 
@@ -372,6 +472,8 @@ def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, 
         page.route("**/api/orders*", lose_response)
         place(page, "buy", "5", "10")
         expect(page.locator("#answer")).to_contain_text("it is not applied twice")
+        page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")  # reconnects
+        expect(page.locator("#answer")).to_contain_text("no confirmation. It may have arrived.")
         page.keyboard.press("Enter")
         expect(page.locator("#answer")).to_contain_text("#1 buy 5 at 10.00: open")
 
@@ -382,9 +484,40 @@ def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, 
         assert shop.open_orders() == [(3, 10)]
 
         with page.expect_response(lambda response: response.request.method == "DELETE") as retry:
+            page.keyboard.press("Escape")
             page.keyboard.press("x")
         assert retry.value.json()["refused"] is None
     assert losses == {"POST": 0, "PATCH": 0, "DELETE": 0}
+
+
+def test_messages_about_a_lost_peer_go_when_it_is_back(browser: Browser, shop: Shop) -> None:
+    shop.place(shop.alice, tea("buy", "50", 1))
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.route("**/api/**", lambda route: route.abort())
+        page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")  # reconnects
+        expect(page.locator("#agreement")).to_have_text("unknown")
+        page.get_by_role("button", name="Cancel #1").click()
+        page.get_by_role("button", name="Download CSV").click()
+        place(page, "buy", "1", "50")
+        for message in ("#answer", "#orders .error", "#fills .error"):
+            expect(page.locator(message)).to_contain_text("The peer did not respond.")
+
+        page.unroute("**/api/**")
+        expect(page.locator("#agreement")).to_have_text("2 peers, one book")
+        expect(page.locator("#answer")).to_have_text("Not sent.")
+        for message in ("#orders .error", "#fills .error"):
+            expect(page.locator(message)).to_be_empty()
+
+
+def test_message_about_a_refused_token_goes_with_the_right_link(
+    browser: Browser, shop: Shop
+) -> None:
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.goto(f"{shop.link}x")
+        place(page, "buy", "1", "50")
+        expect(page.locator("#answer")).to_contain_text("refused the token")
+        page.goto(shop.link)
+        expect(page.locator("#answer")).to_have_text("Not sent.")
 
 
 def test_client_ids_rise_when_the_clock_is_set_back(shop: Shop, page: Page) -> None:

@@ -151,3 +151,4 @@ def test_page_shows_the_root_and_says_when_books_may_differ(shop: Shop) -> None:
     expect(page.locator("#agreement")).to_have_text("3 peers, one book")
     expect(page.locator("#root code")).to_have_text(shop.root_of(shop.cat))
     expect(notice).to_contain_text("Trades are tentative")
+    expect(page.locator("#fills .error")).to_be_empty()
