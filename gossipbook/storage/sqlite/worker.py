@@ -85,6 +85,8 @@ class Worker:
             self._wakeup, wakeup = socket.socketpair()
         except OSError as error:
             raise StoreError(f"the store's thread cannot be started: {explain(error)}") from error
+        for end in (self._wakeup, wakeup):
+            end.setblocking(True)  # a new socket has the program's ``socket.setdefaulttimeout``
         close_on_fork(self._wakeup)  # the thread ends when the last copy of it is closed
         Thread(target=self._work, args=(wakeup,), name="gossipbook store", daemon=True).start()
         return self._wakeup

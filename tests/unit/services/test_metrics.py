@@ -327,6 +327,21 @@ async def test_idle_connections_cannot_block_other_clients(monkeypatch: pytest.M
             client.close()
 
 
+@pytest.mark.long
+@real_time
+async def test_slow_client_outlives_the_default_socket_timeout() -> None:
+    async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
+        host, port = address.split(":")
+        socket.setdefaulttimeout(0.001)
+        try:
+            with socket.create_connection((host, int(port)), timeout=10) as client:
+                await trio.sleep(0.2)
+                client.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+                assert b" 200 " in await trio.to_thread.run_sync(client.recv, 100)
+        finally:
+            socket.setdefaulttimeout(None)
+
+
 # ------------------------------------------------------------------ docs and dashboard
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Iterator
 from threading import Event, get_ident
@@ -75,3 +76,13 @@ async def test_end_stops_the_thread(worker: Worker) -> None:
     with trio.fail_after(TIMEOUT_S):
         while thread.is_alive():
             await trio.sleep(0.01)
+
+
+async def test_idle_thread_outlives_the_default_socket_timeout(worker: Worker) -> None:
+    socket.setdefaulttimeout(0.001)
+    try:
+        first = await worker.run(get_ident)
+    finally:
+        socket.setdefaulttimeout(None)
+    await trio.sleep(0.05)
+    assert await worker.run(get_ident) == first
