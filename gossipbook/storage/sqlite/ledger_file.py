@@ -374,6 +374,7 @@ def _connect(path: Path, access: Access = "write", wait_s: float = 0) -> sqlite3
             "trusted_schema = OFF",
             "cell_size_check = ON",
             "cache_size = -256",
+            "wal_autocheckpoint = 1",  # no commit stays only in a log that another program chose
         ):
             connection.execute(f"PRAGMA {setting}")
     except BaseException:

@@ -1,4 +1,4 @@
-"""Snapshots: consistent reads of an SQLite file that need no lock and no right to write.
+"""Snapshots: consistent reads of an SQLite file that block no writer and need no right to write.
 
 A file that is complete by itself is read in place. A file with a write-ahead log or a journal is
 copied first, because SQLite would write to it in order to recover it.
@@ -10,13 +10,18 @@ The copy is consistent even while a peer writes::
 SQLite changes the file only by moving pages there from the log, and gives the log a new header
 before it reuses the log's space. If the header is the same, the copied log therefore has every page
 that changed while the file was copied. Otherwise the copy is repeated.
+
+A peer that updates its main file every few seconds reuses its log as often, so a longer copy would
+never succeed. The reader therefore holds a shared ``flock`` on the log, which SQLite never locks,
+and the peer postpones those updates. The lock is only a hint: no result depends on it.
 """
 
 import errno
 import os
 import shutil
+import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -77,21 +82,47 @@ def copy_database(path: Path, copy: Path) -> None:
     them. Raises StoreError and OSError.
     """
     require_own_log(path)
-    for _ in range(ATTEMPTS):
-        before = _generation(path)
-        remove(copy)
-        shutil.copyfile(path, copy)
-        for suffix in _RECOVERY_SUFFIXES:
-            try:
-                shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
-            except FileNotFoundError:
-                continue
-        if _generation(path) == before:
-            return
+    with ExitStack() as locks:
+        for _ in range(ATTEMPTS):
+            with suppress(OSError):  # at each attempt, since the log may be a new file
+                locks.enter_context(_locked_log(path, shared=True))
+            before = _generation(path)
+            remove(copy)
+            shutil.copyfile(path, copy)
+            for suffix in _RECOVERY_SUFFIXES:
+                with suppress(FileNotFoundError):
+                    shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
+            if _generation(path) == before:
+                return
     raise _busy(
         f"{path} changes faster than it can be copied; try again when its peer is less busy, or "
         "stop the peer"
     )
+
+
+def is_being_copied(path: Path) -> bool:
+    """Return whether ``copy_database`` is known to be reading this database, in any process."""
+    try:
+        with _locked_log(path, shared=False):
+            return False
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+
+
+@contextmanager
+def _locked_log(path: Path, *, shared: bool) -> Iterator[None]:
+    """Lock a database's log without waiting. Raises BlockingIOError, and other OSErrors."""
+    if sys.platform == "win32":  # whose locks would make the peer's writes fail
+        yield
+        return
+    import fcntl
+
+    with open(f"{path}-wal", "rb") as log:
+        fcntl.flock(log, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+        try:
+            yield
+        finally:
+            fcntl.flock(log, fcntl.LOCK_UN)  # a forked child may share the descriptor
 
 
 def _generation(path: Path) -> tuple[int | bytes, ...]:

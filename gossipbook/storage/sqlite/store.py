@@ -15,6 +15,10 @@ write-ahead log is therefore moved into the main file before the next write.
 
 An own entry with an undecided outcome blocks its sequence number: no other entry is signed with
 that number until the file has been read.
+
+A write goes to the write-ahead log. SQLite moves that into the main file only every 1,000 pages and
+when it closes, which a kill prevents. Users copy or mount the one file that they have named, so the
+store also does it ``MAIN_FILE_LAG_S`` after the first write that the main file lacks.
 """
 
 from __future__ import annotations
@@ -46,11 +50,15 @@ from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
 from gossipbook.storage.sqlite.reader import OtherNetwork
 from gossipbook.storage.sqlite.schema import AuthorRow
+from gossipbook.storage.sqlite.snapshot import is_being_copied
 from gossipbook.storage.sqlite.worker import Worker
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
 log = logging.getLogger("gossipbook.storage")
+
+MAIN_FILE_LAG_S = 2.0
+"""How long a write stays only in the write-ahead log. Each update costs three more syncs."""
 
 
 @plain_arguments
@@ -284,6 +292,7 @@ class OpenSqliteStore:
             self._reopen()
         assert self._file is not None
         self._written_checkpoint = write.checkpoint
+        self._worker.defer(self._update_main_file, delay_s=MAIN_FILE_LAG_S)
         try:
             self._make_durable()
             self._file.append(write)
@@ -293,6 +302,11 @@ class OpenSqliteStore:
                 log.error("%s: a write failed, but was recovered: %s", self._path, error)
                 return
             raise WriteRolledBack(reason) from error
+
+    def _update_main_file(self) -> None:
+        """Copy the write-ahead log into the main file, or try again later."""
+        if self._file is not None and (is_being_copied(self._path) or not self._file.copy_log()):
+            self._worker.defer(self._update_main_file, delay_s=MAIN_FILE_LAG_S)
 
     def _check_written(self, entries: Sequence[Entry]) -> bool:
         """Reopen the file, and return whether the entries are durably stored."""

@@ -11,7 +11,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from threading import Thread
+from threading import Lock, Thread, Timer
 from typing import TypeVar
 
 import trio
@@ -33,6 +33,8 @@ class Worker:
         self._jobs: deque[Callable[[], None]] = deque()
         self._wakeup: socket.socket | None = None  # one byte per job, and one back when it is done
         self._process_id = os.getpid()
+        self._turn = Lock()  # held during a job, and during the deferred call
+        self._timer: Timer | None = None
 
     @property
     def is_inherited(self) -> bool:
@@ -75,8 +77,21 @@ class Worker:
             raise errors.pop()
         return results[0]
 
+    def defer(self, work: Callable[[], None], *, delay_s: float) -> None:
+        """Run ``work`` between two jobs after a delay, also if the event loop is blocked then.
+
+        Only a job or deferred work may call this. It does nothing if a call is already deferred,
+        or under virtual time.
+        """
+        if self._timer is None and self._wakeup is not None:
+            timer = Timer(delay_s, self._run_deferred, [work])
+            timer.name, timer.daemon = "gossipbook store timer", True
+            with suppress(RuntimeError):  # no thread starts while the interpreter exits
+                timer.start()
+                self._timer = timer
+
     def end(self) -> None:
-        """Stop the thread once the submitted calls have finished."""
+        """Stop the thread once the submitted calls have finished, and drop a deferred call."""
         if self._wakeup is not None:
             self._wakeup.close()
 
@@ -94,5 +109,14 @@ class Worker:
     def _work(self, wakeup: socket.socket) -> None:
         with wakeup, suppress(OSError):  # raised if the store has closed its end
             while wakeup.recv(1):
-                self._jobs.popleft()()
+                with self._turn:
+                    self._jobs.popleft()()
                 wakeup.send(b"\0")
+        with self._turn:
+            if self._timer is not None:
+                self._timer.cancel()
+
+    def _run_deferred(self, work: Callable[[], None]) -> None:
+        with self._turn:
+            self._timer = None
+            work()
