@@ -22,7 +22,7 @@ from gossipbook.storage.sqlite.archive import archive_files
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.snapshot import copy_database
 from gossipbook.storage.sqlite.store import references_blocks
-from gossipbook.util.disk import sync_descriptor, sync_folder
+from gossipbook.util.disk import PRIVATE_MODE, sync_descriptor, sync_folder
 from gossipbook.util.progress import Progress
 
 
@@ -94,7 +94,7 @@ def _copy_companions(given: Path, store: Path, copy: Path) -> None:
 def _protect_and_sync(folder: Path) -> None:
     for path in folder.iterdir():
         with suppress(OSError):  # some removable media have no permissions
-            path.chmod(0o600)  # a restore copies the files out of the private folder
+            path.chmod(PRIVATE_MODE)  # a restore copies the files out of the private folder
         with open(path, "rb+") as file:
             sync_descriptor(file.fileno())
     sync_folder(folder)

@@ -32,7 +32,7 @@ def save_names(store: Path, names: Mapping[PeerId, str]) -> None:
     text = "".join(f"{key.hex()} {name}\n" for key, name in merged.items())
     remove_drafts(path)
     try:
-        write_file(path, text, replace=True)
+        write_file(path, text, replace=True, private=not path.exists())
     except OSError as error:
         log.warning("%s cannot be written, so exports may lack members' names: %s", path, error)
 

@@ -77,8 +77,9 @@ def read_names(store: str) -> dict[gb.PeerId, str]:
 def write_names(store: str, names: Mapping[gb.PeerId, str]) -> None:
     path = names_file(store)
     members = {name: key.hex() for key, name in names.items()}
+    text = tomli_w.dumps({"members": members})
     try:
-        write_file(path, tomli_w.dumps({"members": members}), replace=True)
+        write_file(path, text, replace=True, private=not path.exists())
     except OSError as error:
         raise gb.UsageError(f"{path} cannot be written: {error.strerror}") from None
 

@@ -18,7 +18,6 @@ import stat
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from importlib import import_module
 from pathlib import Path
 from struct import Struct
@@ -31,7 +30,7 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.storage.sqlite.cached_rows import Cached
 from gossipbook.storage.sqlite.schema import AuthorRow
-from gossipbook.util.disk import sync_descriptor
+from gossipbook.util.disk import open_private, sync_descriptor
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -82,7 +81,7 @@ class CacheFile:
 
     def _create(self) -> None:
         """Create the file with a durable mark, or nothing. Raises OSError."""
-        with open(self.path, "xb", buffering=0, opener=partial(os.open, mode=0o600)) as file:
+        with open(self.path, "xb", buffering=0, opener=open_private) as file:
             try:
                 file.write(MARK)
                 sync_descriptor(file.fileno())

@@ -71,10 +71,11 @@ def listing(folder):
 @contextmanager
 def read_only(folder):
     """Make the folder and its files read-only, and give up the privileges of root."""
+    user = os.geteuid()
     for path in folder.iterdir():
+        os.chown(path, user or NOBODY, -1)  # a store is readable only by its owner
         path.chmod(path.stat().st_mode & 0o444)
     folder.chmod(0o555)
-    user = os.geteuid()
     os.seteuid(user or NOBODY)
     try:
         yield

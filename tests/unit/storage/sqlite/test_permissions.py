@@ -1,0 +1,84 @@
+"""Every file of a store is created private, and one that is replaced keeps its permissions."""
+
+import os
+from contextlib import closing
+
+import pytest
+from reference.authors import GENESIS
+from support.store_files import OWNER, FilledStore, filled, opened, tamper, written_by
+from support.store_ledgers import block, flip_bit
+
+import gossipbook as gb
+from gossipbook.cli.prompt.names import write_names
+from gossipbook.replica.stored import Write
+from gossipbook.storage.member_names import save_names
+from gossipbook.storage.sqlite.database import LogFile
+from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs Unix modes")
+
+BLOCK = block(1_000, 200)
+either_mode = pytest.mark.parametrize("mode", [0o600, 0o640])
+
+
+@pytest.fixture
+def path(tmp_path):
+    previous = os.umask(0)
+    yield tmp_path / "peer.db"
+    os.umask(previous)
+
+
+def modes(path):
+    """Return the modes of a store's files except its lock, by the ends of their names."""
+    files = [file for file in path.parent.iterdir() if file.suffix != ".lock"]
+    return {file.name.removeprefix("peer.db"): file.stat().st_mode & 0o777 for file in files}
+
+
+def test_files_of_an_open_store_are_private(path):
+    with closing(FilledStore(path)) as store, closing(LedgerFile(ledger_path(path))) as ledger:
+        store.commit(written_by(1, 1))
+        ledger.put([BLOCK])
+        assert modes(path) == {"": 0o600, "-wal": 0o600, ".ledger": 0o600}
+
+
+@either_mode
+def test_repair_keeps_the_mode_and_hides_the_corrupt_copy(path, mode):
+    filled(path)
+    tamper(path, "UPDATE entries SET hlc = hlc + 1 WHERE seq = 1")
+    path.chmod(mode)
+    assert opened(path).damage
+    found = modes(path)
+    assert found.pop("") == mode
+    assert ".damaged-1" in found and set(found.values()) == {0o600}
+
+
+@either_mode
+def test_ledger_repair_keeps_the_mode_and_hides_the_corrupt_copy(path, mode):
+    with closing(LedgerFile(path)) as ledger:
+        ledger.put([BLOCK])
+    flip_bit(path, path.read_bytes().index(BLOCK.data) + 100)
+    path.chmod(mode)
+    with closing(LedgerFile(path)) as ledger:
+        assert ledger.get(BLOCK.id) is None
+    assert modes(path) == {"": mode, ".damaged-1": 0o600}
+
+
+@either_mode
+def test_continuation_keeps_the_mode_and_hides_the_old_history(path, mode):
+    filled(path)
+    path.chmod(mode)
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file.load()
+        file.go_on(gb.Genesis("next", [gb.Market("TEA")]), Write())
+    found = modes(path)
+    assert found.pop("") == mode
+    assert [*found.values()] == [0o600]
+
+
+@pytest.mark.parametrize(("suffix", "save"), [(".members", save_names), (".names", write_names)])
+def test_names_are_private_until_their_owner_shares_them(path, suffix, save):
+    save(path, {OWNER: "ann"})
+    assert modes(path) == {suffix: 0o600}
+    os.chmod(f"{path}{suffix}", 0o640)
+    save(path, {OWNER: "bob"})
+    assert modes(path) == {suffix: 0o640}
