@@ -3,12 +3,13 @@
 from functools import partial
 
 from gossipbook.errors import UsageError
-from gossipbook.folder.member_folder import MemberFolder, in_thread
+from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import mark_new
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.peer.opening import open_peer
 from gossipbook.util.disk import sync_folder, write_file
+from gossipbook.util.threads import in_thread
 
 TICK_SIZE, LOT_SIZE = "0.01", "1"
 MAX_OPEN_ORDERS = 10_000  # ample for a market maker, yet it stops a runaway bot

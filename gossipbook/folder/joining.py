@@ -12,7 +12,7 @@ from dataclasses import replace
 import trio
 
 from gossipbook.errors import ConnectionLost, NotAMember, RemoteError, Unreachable, UsageError
-from gossipbook.folder.member_folder import MemberFolder, in_thread
+from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.resuming import Member
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair
@@ -25,6 +25,7 @@ from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome
 from gossipbook.util.disk import write_file, writing
 from gossipbook.util.terminal import escape_controls
+from gossipbook.util.threads import in_thread
 
 ATTEMPTS = 6
 """How often in a row the inviter may hang up, as it does when many guests connect at once."""

@@ -15,7 +15,7 @@ import trio
 
 from gossipbook.errors import UsageError
 from gossipbook.folder.fallback_transport import FallbackTransport
-from gossipbook.folder.member_folder import MemberFolder, in_thread
+from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.route_transport import RouteTransport
 from gossipbook.peer.peer import Peer
 from gossipbook.transport.address import HostPort, parse
@@ -24,6 +24,7 @@ from gossipbook.transport.tls import TlsTransport
 from gossipbook.util.contexts import background_tasks
 from gossipbook.util.disk import write_file
 from gossipbook.util.text import decode_text
+from gossipbook.util.threads import in_thread
 
 DEFAULTS = [HostPort("0.0.0.0", port) for port in range(7000, 7020)]  # macOS itself uses the first
 

@@ -20,6 +20,7 @@ from gossipbook.replica.stored import PagedState, StoredState, restored_for_peer
 from gossipbook.storage.interface import OpenStore, Store
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.util.clocks import is_virtual_time
+from gossipbook.util.threads import in_thread
 
 if TYPE_CHECKING:
     from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
@@ -44,9 +45,7 @@ async def restore_from_cache(
     if not isinstance(stored, PagedState) or stored.summary is None or is_virtual_time():
         return None
     replay = partial(restored_for_peer, genesis, stored, settings, owner)
-    return await trio.to_thread.run_sync(
-        replay, trio.from_thread.check_cancelled, abandon_on_cancel=True
-    )
+    return await in_thread(replay, trio.from_thread.check_cancelled, abandon_on_cancel=True)
 
 
 def release_entries(store: Store, opened: OpenStore, *, is_temporary: bool) -> None:

@@ -8,7 +8,7 @@ in a thread of its own, so no ``submit`` waits for it. After a start from the ca
 restores the segments' excerpts, so that reads of a few old fills stay cheap.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from math import inf
 from typing import TYPE_CHECKING, TypeVar
 
@@ -18,6 +18,7 @@ from gossipbook.identity import PeerId
 from gossipbook.peer.driver import Driver
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.util.clocks import is_virtual_time
+from gossipbook.util.threads import in_thread
 
 if TYPE_CHECKING:
     from gossipbook.storage.sqlite.store import OpenSqliteStore
@@ -109,7 +110,7 @@ class CacheKeeper:
         if self._has_doubt():
             self._doubt_count, self._saved_count = self._count_doubts(), 0
             with trio.CancelScope(shield=True):
-                await _blocking(self._file.discard)
+                await in_thread(self._file.discard)
 
     def _stale_count(self) -> int:
         """Return about how many commands the next start would have to match."""
@@ -137,7 +138,7 @@ class CacheKeeper:
             await trio.sleep(STORE_WAIT_S + protocol.config.persist_us / 1e6)
         if self._is_stored(lengths):
             logs = self._store._logs()
-            if await _blocking(lambda: self._file.write(logs, records)):
+            if await in_thread(self._file.write, logs, records):
                 self._saved_count = applied_count
 
     def _is_stored(self, lengths: Mapping[PeerId, int]) -> bool:
@@ -154,10 +155,3 @@ class CacheKeeper:
                 await trio.sleep(0 if self._driver.closed else PAUSE_FACTOR * spent_s)
                 began_s = trio.current_time()
         return results
-
-
-async def _blocking(call: Callable[[], T]) -> T:
-    """Run a call to its end in a thread, unless time is virtual."""
-    if is_virtual_time():
-        return call()
-    return await trio.to_thread.run_sync(call)

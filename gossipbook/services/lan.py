@@ -54,6 +54,7 @@ from gossipbook.transport.address import (
 )
 from gossipbook.util.limits import drop_oldest
 from gossipbook.util.plain import plain_arguments
+from gossipbook.util.threads import in_thread
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 try:
@@ -190,7 +191,7 @@ class _Follower:
             return
         await self._stop_discovery()
         if selected or not self._adapters:  # otherwise no selected interface has an address
-            self._discovery = await trio.to_thread.run_sync(
+            self._discovery = await in_thread(
                 _Discovery, self._peer, self._genesis, self._report, selected
             )
         self._addresses = addresses
@@ -200,13 +201,13 @@ class _Follower:
             return
         self._searched_s = trio.current_time()
         if not self._peer.peers() or self._peer.stall is not None:
-            await trio.to_thread.run_sync(self._discovery.search_again)
+            await in_thread(self._discovery.search_again)
 
     async def _stop_discovery(self) -> None:
         discovery, self._discovery, self._addresses = self._discovery, None, None
         if discovery is not None:
             with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(discovery.close)
+                await in_thread(discovery.close)
 
     def _report(self, found: Found) -> None:
         """Pass a discovered peer from zeroconf's thread to trio's."""

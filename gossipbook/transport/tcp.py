@@ -10,6 +10,7 @@ import socket
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Any, TypeAlias
 
 import trio
@@ -18,6 +19,7 @@ from gossipbook.errors import Unreachable
 from gossipbook.transport.address import HostPort, explain_zone_error
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.descriptors import FORK_GUARD, close_on_fork
+from gossipbook.util.threads import in_thread
 
 Resolved: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 """One result of ``socket.getaddrinfo``: family, kind, protocol, canonical name and address."""
@@ -38,10 +40,17 @@ async def resolve(host: str | None, port: int, *, flags: int = 0) -> Sequence[Re
     """Return the TCP addresses of a host. Under virtual time, which would outrun a thread, the
     lookup blocks. Raises OSError and UnicodeError.
     """
-    if is_virtual_time() and not _has_custom_resolver():
-        await trio.lowlevel.checkpoint()
-        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-    return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+    is_international = host is not None and not host.isascii()  # only trio knows IDNA 2008
+    if _has_custom_resolver() or (is_international and not is_virtual_time()):
+        return await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+    # Trio's own lookup would queue behind the program's threads.
+    look_up = partial(socket.getaddrinfo, host and host.encode(), port, type=socket.SOCK_STREAM)
+    try:
+        found = look_up(flags=flags | socket.AI_NUMERICHOST)
+    except socket.gaierror:
+        return await in_thread(partial(look_up, flags=flags), abandon_on_cancel=True)
+    await trio.lowlevel.checkpoint()
+    return found
 
 
 def explain_file_limit(error: Exception) -> str | None:

@@ -36,6 +36,7 @@ from gossipbook.cli.common.output import Line, print_lines
 from gossipbook.cli.prompt.session import Session
 from gossipbook.peer import inspection
 from gossipbook.util.terminal import unescaped
+from gossipbook.util.threads import in_thread
 
 REFRESH_S = 0.5
 FOLLOW_S = 0.5  # between checks for the next round; input that was typed ahead is read by then
@@ -154,7 +155,7 @@ class LineEditor(Completer):
 
         await trio.lowlevel.checkpoint_if_cancelled()  # after this, the thread is certain to start
         try:
-            return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
+            return await in_thread(read, abandon_on_cancel=True, needs_event_loop=True)
         except trio.Cancelled:
             with trio.CancelScope(deadline=trio.current_time() + RESTORE_TIMEOUT_S, shield=True):
                 while is_reading:  # the thread's event loop may not have started yet

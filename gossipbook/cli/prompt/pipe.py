@@ -18,6 +18,7 @@ from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
 from gossipbook.util.printing import print_to_stderr
 from gossipbook.util.text import new_decoder
+from gossipbook.util.threads import in_thread
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -95,7 +96,7 @@ async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
     read = partial(os.read, descriptor, MAX_LINE_BYTES)
     decoder, newlines = new_decoder(errors="replace"), IncrementalNewlineDecoder(None, True)
     rest = ""
-    while chunk := await trio.to_thread.run_sync(read, abandon_on_cancel=True):
+    while chunk := await in_thread(read, abandon_on_cancel=True, needs_event_loop=True):
         # The decoder waits for three bytes, but a first command may be as short as "?".
         is_whole = decoder.encoding is None and len(chunk) < 3 and chunk.endswith(b"\n")
         text = newlines.decode(decoder.decode(chunk, final=is_whole))

@@ -28,6 +28,7 @@ from gossipbook.transport.address import HostPort
 from gossipbook.util.contexts import HeldError
 from gossipbook.util.descriptors import close_on_fork
 from gossipbook.util.plain import plain_arguments
+from gossipbook.util.threads import in_thread
 from gossipbook.util.trio_only import THROUGH_CALL, require_trio
 
 __all__ = ["load_token", "serve"]
@@ -73,9 +74,7 @@ async def serve(
     if host:
         access = replace(access, hosts=access.hosts | {host.lower()})
     where = HostPort(host, port)
-    listeners = await trio.to_thread.run_sync(
-        partial(listen, "the page", where, backlog=MAX_CONNECTIONS)
-    )
+    listeners = await in_thread(partial(listen, "the page", where, backlog=MAX_CONNECTIONS))
     async with HeldError() as held, BlockingPortal() as portal:
         guard = partial(Guard, access=access, token=token)
         supervisor = Supervisor(listeners, partial(Api, peer, portal, token), guard)
@@ -88,7 +87,7 @@ async def serve(
             held.error = error
         with trio.CancelScope(shield=True):
             supervisor.stop()
-            await trio.to_thread.run_sync(thread.join)
+            await in_thread(thread.join, needs_event_loop=True)
             await portal.stop(cancel_remaining=True)
         for listener in listeners:
             listener.close()

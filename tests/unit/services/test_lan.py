@@ -25,7 +25,6 @@ from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
-from gossipbook.folder.member_folder import in_thread
 from gossipbook.identity import short
 from gossipbook.peer import inspection
 
@@ -313,7 +312,6 @@ def reporters(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[lan.Found], Non
 
     monkeypatch.setattr(lan, "_Discovery", start)
     monkeypatch.setattr(lan, "own_interfaces", lambda: OWN)
-    monkeypatch.setattr(trio.to_thread, "run_sync", in_thread)  # inline, under virtual time
     return running
 
 
