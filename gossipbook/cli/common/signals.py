@@ -15,11 +15,15 @@ HANGUP = getattr(signal, "SIGHUP", None)  # not on Windows
 
 
 @contextmanager
-def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
+def receive_signals(
+    *, ignore_repeats: bool, on_arrival: Callable[[int], None] | None = None
+) -> Iterator[AsyncIterator[int]]:
     """Yield an iterator over the SIGINT, SIGTERM and SIGHUP received inside the ``with`` block.
 
     Afterwards the previous handlers are restored. But if ``ignore_repeats`` is set and a signal has
     arrived, all three signals are ignored until the process exits.
+
+    ``on_arrival`` is called in the signal handler, and so also while the event loop is blocked.
     """
     watched = [signal.SIGINT, signal.SIGTERM]
     if HANGUP and signal.getsignal(HANGUP) != signal.SIG_IGN:  # nohup ignores SIGHUP
@@ -31,6 +35,8 @@ def receive_signals(*, ignore_repeats: bool) -> Iterator[AsyncIterator[int]]:
     def handle(number: int, frame: object) -> None:
         nonlocal has_arrived
         has_arrived = True
+        if on_arrival is not None:
+            on_arrival(number)
         token.run_sync_soon(sender.send_nowait, number, idempotent=True)
 
     previous = {number: signal.signal(number, handle) for number in watched}

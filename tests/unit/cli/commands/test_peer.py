@@ -7,6 +7,7 @@ import logging
 import os
 import re
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -322,6 +323,48 @@ def test_signal_before_end_of_input_sets_exit_status(
     with process(files, "alice", 1, "--alone") as alice:
         assert alice.ask("status")["command"] == "status"
         assert status_after(number, alice) == status
+
+
+SIGNAL_WHILE_LOADING = """
+import os, sys, time
+from gossipbook.__main__ import main
+from gossipbook.storage.sqlite.database import LogFile
+
+number, load = int(sys.argv.pop(1)), LogFile.load
+
+def load_slowly(file, **options):
+    os.kill(os.getpid(), number)
+    time.sleep(1)
+    print("loaded", flush=True)
+    return load(file, **options)
+
+LogFile.load = load_slowly
+main()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("number", "options", "is_new", "status"),
+    [
+        (signal.SIGINT, [], False, 130),
+        (signal.SIGTERM, ["--serve"], False, 0),
+        (signal.SIGTERM, ["--serve"], True, 0),
+    ],
+)
+def test_signal_ends_the_load_of_an_existing_store(
+    tmp_path: Path, number: int, options: list[str], is_new: bool, status: int
+) -> None:
+    run = partial(subprocess.run, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    words = ["peer", "ann", "--market", "TEA", "--alone"]
+    trade = partial(run, [sys.executable, "-m", "gossipbook", *words], input="buy 1 50\n")
+    if not is_new:
+        assert trade().returncode == 0
+    stopped = run(
+        [sys.executable, "-c", SIGNAL_WHILE_LOADING, f"{number:d}", *words, *options], input=""
+    )
+    assert (stopped.returncode, "loaded" in stopped.stdout) == (status, is_new)
+    assert trade().returncode == 0
 
 
 @pytest.mark.long
