@@ -174,3 +174,9 @@ def test_tuples_are_written_as_arrays() -> None:
 @pytest.mark.parametrize("count", [0, 23, 24, 255, 256, 65_535, 65_536])
 def test_array_head_makes_an_array_of_encoded_items(count) -> None:
     assert array_head(count) + encode(7) * count == cbor2.dumps([7] * count)
+
+
+def test_cbor2_decodes_byte_strings_as_long_as_the_snapshot_of_a_large_book() -> None:
+    """Packed history relies on this, and cbor2 5.6.0 fails it."""
+    snapshot = bytes(range(256)) * 1_000
+    assert cbor2.loads(encode([snapshot])) == [snapshot]
