@@ -27,6 +27,11 @@ def escaping_output() -> Iterator[None]:
         yield
 
 
+def is_terminal(stream: TextIO | None) -> bool:
+    """Return whether a standard stream is a terminal. One that was closed at the start is None."""
+    return stream is not None and stream.isatty()
+
+
 def unescaped(stream: TextIO) -> TextIO:
     """Return the stream that an escaping stream writes to. Any other stream is returned as is."""
     return stream.target if isinstance(stream, _EscapingStream) else stream

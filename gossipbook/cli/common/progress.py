@@ -10,19 +10,19 @@ from rich.console import Console
 from rich.progress import Progress as Bar
 
 from gossipbook.util.progress import Progress, Report
-from gossipbook.util.terminal import unescaped
+from gossipbook.util.terminal import is_terminal, unescaped
 
 Item = TypeVar("Item")
 
 
 def progress_bar() -> Bar:
     """Return a progress bar on stderr. Other output appears above it."""
-    is_shown = sys.stderr.isatty()
+    is_shown = is_terminal(sys.stderr)
     return Bar(
         # Before version 15, rich ends a bar on any other console with an empty line.
         console=Console(file=unescaped(sys.stderr), force_interactive=None if is_shown else True),
         transient=True,
-        redirect_stdout=sys.stdout.isatty(),
+        redirect_stdout=is_terminal(sys.stdout),
         disable=not is_shown,
     )
 

@@ -5,6 +5,7 @@ import logging
 import os
 import shutil
 import sqlite3
+import sys
 import tempfile
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -20,6 +21,7 @@ from support.virtual_time import run_in_virtual_time
 from unit.cli.ledgers import contents, run
 
 import gossipbook as gb
+from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import store as store_commands
 from gossipbook.storage.sqlite import archive, files, ledger_file
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
@@ -240,3 +242,14 @@ def test_repair_of_a_rewritten_ledger_keeps_its_blocks(how):
         flip_bit(path, 0)
         assert [file.get(stored.id) for stored in blocks] == [stored.data for stored in blocks]
         assert len(file.damage) == 1
+
+
+@pytest.mark.parametrize("stream", ["stdout", "stderr"])
+@pytest.mark.parametrize("command", ["audit", "backup", "record"])
+@pytest.mark.parametrize("state", ["stopped"])
+def test_command_works_with_a_closed_stream(store, command, stream, monkeypatch):
+    monkeypatch.setattr(sys, stream, None)
+    folder = store.with_name("monday")
+    with pytest.raises(SystemExit) as ended:
+        gossipbook([command, str(store), *([str(folder)] if command == "backup" else [])])
+    assert ended.value.code == 0 and folder.exists() == (command == "backup")
