@@ -70,7 +70,7 @@ class Outbox(Timers):
         self._last_token = 0
 
     def send(self, link: LinkId, message: Message, *, droppable: bool = False) -> None:
-        if message != self._sent or type(message) is not type(self._sent):
+        if type(message) is not type(self._sent) or message != self._sent:
             self._frame = self._encode(message)
             self._sent = message
         data = self._frame
