@@ -48,8 +48,8 @@ async def scrape(address: str) -> Samples:
     }
 
 
-def fetch(address: str) -> str:
-    with urlopen(f"http://{address}/metrics", timeout=10) as answer:
+def fetch(address: str, query: str = "") -> str:
+    with urlopen(f"http://{address}/metrics{query}", timeout=10) as answer:
         return answer.read().decode()
 
 
@@ -340,6 +340,16 @@ async def test_slow_client_outlives_the_default_socket_timeout() -> None:
                 assert b" 200 " in await trio.to_thread.run_sync(client.recv, 100)
         finally:
             socket.setdefaulttimeout(None)
+
+
+@pytest.mark.long
+@real_time
+async def test_scrape_can_select_metrics_by_name() -> None:
+    query = "?name[]=gossipbook_up&name[]=python_info&name[]=unknown"
+    async with linked_peers(1) as (alice,), metrics.serve(alice, "127.0.0.1", 0) as address:
+        text = await trio.to_thread.run_sync(fetch, address, query)
+    names = [family.name for family in text_string_to_metric_families(text)]
+    assert sorted(names) == ["gossipbook_up", "python_info"] and "\ngossipbook_up 1.0" in text
 
 
 # ------------------------------------------------------------------ docs and dashboard
