@@ -50,6 +50,7 @@ class Server:
             ws=SocketConnection,
             ws_max_size=65_536,
             lifespan="off",
+            workers=1,  # or uvicorn parses WEB_CONCURRENCY, which is meant for another server
             interface="asgi3",
             proxy_headers=False,
             h11_max_incomplete_event_size=MAX_HEAD_BYTES,

@@ -194,3 +194,8 @@ async def test_server_neither_configures_nor_uses_uvicorns_loggers(
         assert configuration() == before
     assert [record for record in caplog.records if record.name.startswith("uvicorn")] == []
     assert "Traceback" not in caplog.text and "secret" not in caplog.text
+
+
+def test_worker_count_of_the_hosts_server_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("WEB_CONCURRENCY", "")
+    assert connections.Server(Response())._config.workers == 1
