@@ -38,6 +38,9 @@ SUBCOMMANDS = {
     "trades": Subcommand("trades", "trades", "Export the trades in a store as CSV."),
 }
 
+COPYING_COMMANDS = {"audit", "backup", "continue", "last-word", "members", "record", "trades"}
+"""The subcommands that may work on a temporary copy of a store."""
+
 
 class LazyCommands(Mapping[str, click.Command]):
     """The subcommands by name. Looking one up imports its module."""

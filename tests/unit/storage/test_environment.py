@@ -4,7 +4,9 @@ import errno
 import logging
 import os
 import shutil
+import signal
 import sqlite3
+import subprocess
 import sys
 import tempfile
 from contextlib import closing, contextmanager
@@ -253,3 +255,35 @@ def test_command_works_with_a_closed_stream(store, command, stream, monkeypatch)
     with pytest.raises(SystemExit) as ended:
         gossipbook([command, str(store), *([str(folder)] if command == "backup" else [])])
     assert ended.value.code == 0 and folder.exists() == (command == "backup")
+
+
+SIGNAL_WHILE_COPYING = """
+import shutil, signal, sys
+from gossipbook.__main__ import main
+
+number, copyfile, rmtree = int(sys.argv.pop(1)), shutil.copyfile, shutil.rmtree
+
+def copy_and_signal(source, target):
+    copyfile(source, target)
+    signal.raise_signal(number)
+
+def signal_and_remove(*arguments, **options):
+    signal.raise_signal(number)
+    rmtree(*arguments, **options)
+
+shutil.copyfile, shutil.rmtree = copy_and_signal, signal_and_remove
+main()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("command", "name"), [("audit", "SIGTERM"), ("backup", "SIGHUP")])
+@pytest.mark.parametrize("state", ["crashed"])
+def test_repeated_signal_leaves_no_copy_of_the_store(store, command, name, monkeypatch):
+    number = signal.Signals[name]
+    with tempfile.TemporaryDirectory() as scratch:
+        monkeypatch.setenv("TMPDIR", scratch)
+        words = [command, store, *([f"{scratch}/monday"] if command == "backup" else [])]
+        program = [sys.executable, "-c", SIGNAL_WHILE_COPYING, f"{number:d}", *words]
+        assert subprocess.run(program, timeout=60, check=False).returncode == -number
+        assert os.listdir(scratch) == []
