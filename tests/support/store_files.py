@@ -236,7 +236,7 @@ def filled(path: Path) -> Contents:
 
 def opened(path: Path, *, keep_all: bool = False) -> StoredState:
     """Open the store at ``path``, close it again, and return the loaded state."""
-    with closing(LogFile(path, GENESIS, OWNER, keep_all=keep_all)) as file:
+    with closing(LogFile(path, GENESIS, OWNER, keep="all" if keep_all else "recent")) as file:
         return file.load()
 
 

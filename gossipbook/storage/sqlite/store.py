@@ -67,7 +67,8 @@ class SqliteStore:
     is in ``PATH.ledger``.
 
     - ``keep``: "recent" deletes the history that the peer has pruned. "all" keeps everything in the
-      file, for tapes and audits, but not in memory.
+      file, for tapes and audits, but not in memory. The file records the choice, which holds until
+      you give the other one. A new file keeps "recent".
     - ``checkpoint``: as for ``open_peer``; needed if the network was continued with witnesses that
       are unknown to this store.
     """
@@ -78,10 +79,10 @@ class SqliteStore:
         self,
         path: str | os.PathLike[str],
         *,
-        keep: Literal["recent", "all"] = "recent",
+        keep: Literal["recent", "all"] | None = None,
         checkpoint: str | None = None,
     ) -> None:
-        if keep not in ("recent", "all"):
+        if keep not in ("recent", "all", None):
             raise UsageError(f'keep={keep!r}; write "recent" or "all"')
         self.path = Path(path)
         """The path of the SQLite file."""
@@ -132,7 +133,7 @@ class OpenSqliteStore:
         self, store: SqliteStore, genesis: Genesis, peer_id: PeerId, worker: Worker
     ) -> None:
         self._path = absolute(store.path)
-        self._keep_all = store.keep == "all"
+        self._keep = store.keep
         self._cache = CacheFile(self._path, genesis.network_id, peer_id) if store._packs else None
         self._has_trusted_checkpoint = store.checkpoint is not None
         self.genesis = genesis
@@ -169,7 +170,8 @@ class OpenSqliteStore:
             return
         try:  # a killed process may have left readable data unsynced
             self._file.make_durable()
-            prunes_archive = not self._keep_all and self._file.has_archive()
+            self._file.record_keep()
+            prunes_archive = not self._file.keeps_all and self._file.has_archive()
         except sqlite3.Error as error:
             raise StoreError(f"{self._path} cannot be synced: {explain(error)}") from error
         if references_blocks(self.stored.checkpoint):
@@ -235,7 +237,7 @@ class OpenSqliteStore:
         return stored.damage
 
     def _log_file(self) -> LogFile:
-        return LogFile(self._path, self.genesis, self._peer_id, keep_all=self._keep_all)
+        return LogFile(self._path, self.genesis, self._peer_id, keep=self._keep)
 
     async def aclose(self) -> None:
         """Close the ledger and the file. This method cannot be cancelled, and can be repeated."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -18,6 +18,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.storage.sqlite.database import LogFile
 
 pytestmark = virtual_time
 
@@ -145,3 +146,14 @@ async def settlement(peer: gb.Peer) -> list[Any]:
         for market in peer.genesis.markets
         for page in [await peer.ledger(market.symbol)]
     ]
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+@pytest.mark.parametrize(("name", "is_archive"), [("archive", True), ("witness", False)])
+async def test_archive_of_an_old_release_is_recognized(
+    release: Path, name: str, is_archive: bool, tmp_path: Path
+) -> None:
+    released = load_store(release / f"{name}.db.gz", tmp_path)
+    with closing(LogFile(released.store, released.genesis, released.keypair.peer_id)) as file:
+        file.load()
+        assert file.keeps_all == is_archive

@@ -79,7 +79,7 @@ def rows_in(store: Path) -> set[tuple[object, ...]]:
 
 
 def load(store: Path) -> StoredState:
-    """Open and load the store with the default setting, keep="recent"."""
+    """Open and load the store without a choice of ``keep``."""
     with closing(LogFile(store, *owner_of(store))) as file:
         return file.load()
 
@@ -190,7 +190,7 @@ def test_archive_copies_with_the_same_seal_number_are_both_kept(
 ) -> None:
     path, log = tmp_path / "a.db", written_by(1, 6)
     anew = Write(log[3:], checkpoint=checkpoint_after(7, log[:3]), is_anew=True)
-    with closing(LogFile(path, GENESIS, OWNER, keep_all=True)) as file:
+    with closing(LogFile(path, GENESIS, OWNER, keep="all")) as file:
         file.append(Write(log, checkpoint=checkpoint_after(7, log[:3])))
         file.append(anew)
         file.append(anew)
@@ -266,6 +266,48 @@ def test_state_synced_archive_is_recorded_from_its_checkpoint(tmp_path: Path) ->
     trio.run(main, clock=MockClock(autojump_threshold=0))
     prices, warnings = recorded(store)
     assert prices.count(2) == 10 and prices.count(1) < 10 and "Incomplete" in warnings
+
+
+def keeps_all(store: Path) -> bool:
+    with closing(LogFile(store, NETWORK, KEY.peer_id)) as file:
+        file.load()
+        return file.keeps_all
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trades", [0, 10], ids=["before any checkpoint", "after checkpoints"])
+def test_archive_stays_one_at_a_start_without_keep(tmp_path: Path, trades: int) -> None:
+    store = tmp_path / "a.db"
+    trade(store, 1, trades=trades)
+    trade(store, 2, keep=None)
+    assert recorded(store)[0] == [1] * trades + [2] * 10
+
+
+@pytest.mark.long
+def test_archive_without_a_readable_record_is_recognized_by_its_history(store: Path) -> None:
+    tamper(store, "DELETE FROM meta")
+    assert keeps_all(store)
+
+
+@pytest.mark.long
+def test_choice_survives_a_backup_a_repair_and_a_continuation(tmp_path: Path) -> None:
+    store = tmp_path / "a.db"
+    trade(store, 1, trades=1)
+    assert load(store).checkpoint is None, "only the record can tell"
+    assert run("backup", store, tmp_path / "copy").exit_code == 0
+    assert keeps_all(tmp_path / "copy/a.db")
+    tamper(tmp_path / "copy/a.db", BAD_ADDRESS)
+    assert load(tmp_path / "copy/a.db").damage and keeps_all(tmp_path / "copy/a.db")
+    trade(store, 2, genesis=continued(store), keep=None)
+    assert recorded(store)[0] == [2] * 10
+
+
+@pytest.mark.long
+def test_keep_recent_ends_an_archive_for_later_starts_too(store: Path) -> None:
+    trade(store, 2, trades=0, keep="recent")
+    assert not keeps_all(store)
+    trade(store, 3, keep=None)
+    assert "holds nothing older" in recorded(store)[1]
 
 
 @pytest.mark.long

@@ -409,7 +409,7 @@ def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path:
 def with_checkpoint(path: Path, *, keep_all: bool) -> bytes:
     """Return a store with rows in every table, and a checkpoint between seals 1 and 2."""
     filled(path)
-    with closing(LogFile(path, GENESIS, OWNER, keep_all=keep_all)) as file:
+    with closing(LogFile(path, GENESIS, OWNER, keep="all" if keep_all else "recent")) as file:
         file.load()
         file.append(consensus_write_of(2)._replace(votes_from=1))
         file.append(Write(checkpoint=checkpoint_after(1, written_by(1, 3), written_by(2, 4))))

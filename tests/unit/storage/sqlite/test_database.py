@@ -76,7 +76,7 @@ def assert_reported(loaded: StoredState, *words: str) -> None:
 
 
 def open_file(path: Path, *, keep_all: bool = False) -> LogFile:
-    return LogFile(path, GENESIS, OWNER, keep_all=keep_all)
+    return LogFile(path, GENESIS, OWNER, keep="all" if keep_all else "recent")
 
 
 def write(path: Path, *writes: Write, keep_all: bool = False) -> None:
@@ -193,7 +193,7 @@ from gossipbook.storage.sqlite.database import LogFile
 from reference.authors import GENESIS
 from support.store_files import OWNER, checkpoint_after, written_by
 
-file = LogFile(Path(sys.argv[1]), GENESIS, OWNER, keep_all=True)
+file = LogFile(Path(sys.argv[1]), GENESIS, OWNER, keep="all")
 file.load()
 file.append(Write(checkpoint=checkpoint_after(7, written_by(1, 5)), is_anew=True))
 file.make_durable()
