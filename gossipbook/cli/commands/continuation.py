@@ -98,7 +98,7 @@ def continue_with(
 def keep_omitted_terms(
     new: gb.Genesis, store: str, *, progress: Progress | None = None
 ) -> tuple[gb.Genesis, list[str]]:
-    """Complete ``new`` with the funds and trading hours of the network in ``store``.
+    """Complete ``new`` with the terms of the markets in ``store``.
 
     Only values that ``new`` omits are copied. Returns the completed network and a description of
     each change. Raises UsageError and StoreError.
