@@ -216,7 +216,7 @@ def signature_of(obj: griffe.Object) -> str:
     if obj.is_class and "__init__" in obj.inherited_members:
         constructor = obj.inherited_members["__init__"].final_target
         return constructor.signature(return_type=False, name=obj.name)
-    return obj.signature()
+    return re.sub(r", _\w+: [^,)]+", "", obj.signature())  # a dataclass's private fields
 
 
 def text_of(obj: griffe.Object) -> str:

@@ -37,8 +37,13 @@ def plain_repr(value: object) -> str:
     return repr(value)
 
 
+def public_fields(record: Any) -> list[str]:
+    """Return the names of a dataclass's fields, without those that begin with an underscore."""
+    return [field.name for field in fields(record) if not field.name.startswith("_")]
+
+
 def record_repr(record: Any) -> str:
     """Return the usual repr of a dataclass or NamedTuple, with its amounts in plain digits."""
-    names = getattr(record, "_fields", None) or [field.name for field in fields(record)]
+    names = getattr(record, "_fields", None) or public_fields(record)
     arguments = [f"{name}={plain_repr(getattr(record, name))}" for name in names]
     return f"{type(record).__name__}({', '.join(arguments)})"

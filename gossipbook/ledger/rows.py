@@ -104,6 +104,7 @@ class Rows:
             expiry(columns.taker_expiries_ms[place]),
             expiry(columns.maker_expiries_ms[place]),
             final=True,
+            _rank=columns.positions[place],
         )
 
 

@@ -1,6 +1,7 @@
 """The base class for market data that is updated incrementally and supports rollback."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Generic, TypeVar
 
@@ -49,6 +50,9 @@ class Aggregate(ABC, Generic[Change]):
     def add_forgotten(self, forgotten: Forgotten) -> None:  # most aggregates ignore it
         """Add the per-author totals of the trades that the peer has pruned."""
 
+    def _finalize(self, events: Iterable[Event]) -> None:  # only their order can matter
+        """Note that these events, which were added before, have become final in this order."""
+
     def feed(self, update: Update) -> Change | None:
         """Apply an update of the market, and return the changes, or None."""
         with exact_sums():
@@ -58,4 +62,5 @@ class Aggregate(ABC, Generic[Change]):
                 self.add_forgotten(update.forgotten)
             for event in update.events:
                 self.add(event)
+        self._finalize(update.final)
         return self.changes()

@@ -1,13 +1,14 @@
 """Converts trades, commands, candles and books to columns for pandas and polars."""
 
 from collections.abc import Iterable
-from dataclasses import fields, is_dataclass
+from dataclasses import is_dataclass
 from decimal import Decimal
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.events import Event
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
+from gossipbook.genesis.notation import public_fields
 
 
 def columns(rows: Iterable[object] | Book) -> dict[str, list[object]]:
@@ -27,7 +28,7 @@ def _cells(row: object) -> dict[str, object]:
         command = {"command": type(row.command).__name__, **_cells(row.command)}
         return {"time": row.time, "id": str(row.command_id), **command, **_outcome(row.outcome)}
     if is_dataclass(row):
-        names = [field.name for field in fields(row)]
+        names = public_fields(row)
     elif isinstance(row, tuple) and hasattr(row, "_fields"):
         names = list(row._fields)
     else:

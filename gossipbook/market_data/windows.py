@@ -1,12 +1,16 @@
 """Aggregates trades by time window: candles, and any other summary built trade by trade.
 
-Within a window, trades are ordered by time, then by command id, so the result does not depend on
-their order of arrival. If a trade is rolled back or arrives late, its window is recomputed from the
+Within a window, trades are in merge order, so the result does not depend on their order of arrival.
+Like a market's history, a window has two parts::
+
+    final, in the order of ``Update.final``  |  the others, sorted by timestamp and command id
+
+If a trade is rolled back, arrives late or is moved by a seal, its window is recomputed from the
 last copy of the summary made before that trade.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -74,20 +78,47 @@ class Summary(Protocol):
     """A summary of one window's trades."""
 
     def add(self, trade: Trade) -> None:
-        """Add the next trade, in chronological order."""
+        """Add the next trade, in merge order."""
 
 
 S = TypeVar("S", bound=Summary)
 
 
+_Identity: TypeAlias = tuple[object, ...]
+_Place: TypeAlias = tuple[datetime, int, _Identity]
+
+
 @dataclass(slots=True)
 class _Window(Generic[S]):
     summary: S
-    places: list[Any] = field(default_factory=list)
+    places: list[_Place] = field(default_factory=list)
     trades: list[Trade] = field(default_factory=list)
+    place_of: dict[_Identity, _Place] = field(default_factory=dict)
+    """Two equal trades can have different ranks, so a trade's place is looked up."""
+    final_count: int = 0
+    """The number of trades in the first part."""
     summed: int = 0
     """The number of trades in the summary."""
     copies: list[tuple[int, S]] = field(default_factory=list)
+
+    def index_in_tail(self, place: _Place) -> int | None:
+        """Return the index of a place in the second part, or None if it is not there."""
+        index = bisect_left(self.places, place, self.final_count)
+        return index if self.places[index : index + 1] == [place] else None
+
+    def finalize(self, indexes: list[int]) -> int | None:
+        """Append the trades at these indexes to the first part. Return the lowest index whose trade
+        has changed, if any.
+        """
+        span, chosen = range(self.final_count, max(indexes) + 1), set(indexes)
+        passed = [index for index in span if index not in chosen]
+        # A trade that was added as final without an update, as from the ledger, stays in front.
+        order = [index for index in passed if self.trades[index].final] + indexes
+        self.final_count += len(order)
+        order += [index for index in passed if not self.trades[index].final]
+        self.places[span.start : span.stop] = [self.places[index] for index in order]
+        self.trades[span.start : span.stop] = [self.trades[index] for index in order]
+        return next((new for new, old in zip(span, order, strict=True) if new != old), None)
 
 
 class Windows(Aggregate[dict[datetime, S]], Generic[S]):
@@ -134,22 +165,44 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
 
     def __contains__(self, trade: Trade) -> bool:
         """Return whether the trade was added, and its window has not been dropped."""
-        window, place = self._windows.get(self._begin(trade.time)), _place(trade)
-        if window is None:
-            return False
-        index = bisect_left(window.places, place)
-        return index < len(window.places) and window.places[index] == place
+        window = self._windows.get(self._begin(trade.time))
+        return window is not None and _identity(trade) in window.place_of
 
     def add(self, event: Event) -> None:
-        if isinstance(event, Trade) and (found := self._find(event)):
-            window, index = found
-            window.places.insert(index, _place(event))
+        if isinstance(event, Trade) and (window := self._window_to_change(event)):
+            identity = _identity(event)
+            place = window.place_of[identity] = event.time, event._rank, identity
+            index = bisect_left(window.places, place, window.final_count)
+            self._rewind(window, index)
+            window.places.insert(index, place)
             window.trades.insert(index, event)
 
     def take_back(self, event: Event) -> None:
-        if isinstance(event, Trade) and (found := self._find(event)):
-            window, index = found
+        if isinstance(event, Trade) and (window := self._window_to_change(event)):
+            place = window.place_of.pop(_identity(event))
+            index = window.index_in_tail(place)
+            if index is None:  # the repair of a corrupt book can undo a final trade
+                index = window.places.index(place)
+                window.final_count -= 1
+            self._rewind(window, index)
             del window.places[index], window.trades[index]
+
+    def _finalize(self, events: Iterable[Event]) -> None:
+        indexes: dict[datetime, list[int]] = {}
+        for trade in events:
+            if not isinstance(trade, Trade):
+                continue
+            begin = self._begin(trade.time)
+            window = self._windows.get(begin)
+            if window is None or (place := window.place_of.get(_identity(trade))) is None:
+                continue
+            if (index := window.index_in_tail(place)) is not None:
+                indexes.setdefault(begin, []).append(index)
+        for begin, found in indexes.items():
+            window = self._windows[begin]
+            if (moved := window.finalize(found)) is not None:
+                self._rewind(window, moved)
+                self._changed.add(begin)
 
     def changes(self) -> dict[datetime, S] | None:
         changed, self._changed = sorted(self._changed), set()
@@ -159,13 +212,8 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
                 del self._windows[begin]
         return summaries or None
 
-    def _find(self, trade: Trade) -> tuple[_Window[S], int] | None:
-        """Return the window of a trade, and the trade's index in the window's sort order. Returns
-        None if the window was dropped.
-
-        Also roll the window's summary back to before that index, so that the trade can be inserted
-        or removed.
-        """
+    def _window_to_change(self, trade: Trade) -> _Window[S] | None:
+        """Return the window of a trade, and mark it as changed. Returns None if it was dropped."""
         begin = self._begin(trade.time)
         if self._forgotten is not None and begin <= self._forgotten:
             return None
@@ -173,13 +221,15 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         window = self._windows.get(begin)
         if window is None:
             window = self._windows[begin] = _Window(self._new_summary())
-        index = bisect_left(window.places, _place(trade))
+        return window
+
+    def _rewind(self, window: _Window[S], index: int) -> None:
+        """Roll a window's summary back to before the trade at this index."""
         if index < window.summed:
             while window.copies and window.copies[-1][0] > index:
                 window.copies.pop()
             copied = window.copies[-1] if window.copies else (0, self._new_summary())
             window.summed, window.summary = deepcopy(copied)
-        return window, index
 
     def _summed(self, begin: datetime) -> S:
         window = self._windows[begin]
@@ -203,8 +253,8 @@ def _begin_of_months(count: int, time: datetime) -> datetime:
     return datetime(time.year, time.month - (time.month - 1) % count, 1, tzinfo=UTC)
 
 
-def _place(trade: Trade) -> tuple[object, ...]:
-    """Return the sort key of a trade. The trades of one command sort best price first."""
+def _identity(trade: Trade) -> _Identity:
+    """Return the key of a trade. The trades of one command sort best price first."""
     worse = trade.price if trade.taker_side == "buy" else trade.price.copy_negate()
     return trade.time, trade.command_id, worse, trade.maker
 
@@ -243,7 +293,7 @@ class _Prices:
 
 class Candles(Aggregate[list[Candle]]):
     """Candles of one market, for any window length that ``Windows`` accepts; weeks begin on
-    Mondays.
+    Mondays. A candle opens and closes with its first and last trade in merge order.
 
     ``changes`` returns a list of the candles that have changed, oldest first: usually only the
     latest, and an earlier one if a trade in it was rolled back or arrived late.
@@ -276,9 +326,17 @@ class Candles(Aggregate[list[Candle]]):
     def take_back(self, event: Event) -> None:
         self._windows.take_back(event)
 
+    def _finalize(self, events: Iterable[Event]) -> None:
+        self._windows._finalize(events)
+
     def changes(self) -> list[Candle] | None:
         changed = self._windows.changes()
         return None if changed is None else [_candle(*item) for item in changed.items()]
+
+
+def note_final(candles: Candles, events: Iterable[Event]) -> None:
+    """Do with ``Update.final`` what ``feed`` does, for a caller that adds the trades itself."""
+    candles._finalize(events)
 
 
 def _candle(begin: datetime, prices: _Prices) -> Candle:

@@ -251,7 +251,7 @@ class Replay:
 
     def candles(self, market: str) -> dict[int, Candle]:
         candles: dict[int, Candle] = {}
-        for trade in sorted(self.trades[market], key=lambda trade: (trade.time, trade.command_id)):
+        for trade in self.trades[market]:
             ms = round(trade.time.timestamp() * 1000) // LENGTH_MS * LENGTH_MS
             price, quantity = float(trade.price), float(trade.quantity)
             before = candles.get(ms, Candle(ms, price, price, price, price, 0))

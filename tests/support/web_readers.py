@@ -141,21 +141,12 @@ def compare(
 
 
 def candles_of(trades: list[Trade]) -> dict[int, Any]:
-    """Compute one-second candles independently, taking trades in the order of their commands."""
+    """Compute one-second candles independently, from trades in merge order."""
     windows: dict[int, list[Trade]] = {}
     for trade in trades:
         windows.setdefault((trade.time - EPOCH) // CANDLE * 1_000, []).append(trade)
     candles = {}
     for ms, inside in windows.items():
-        # One command takes the best prices first: the lowest if it buys.
-        inside.sort(
-            key=lambda trade: (
-                trade.time,
-                trade.command_id,
-                trade.price if trade.taker_side == "buy" else -trade.price,
-                trade.maker,
-            )
-        )
         prices = [float(trade.price) for trade in inside]
         volume = float(sum(trade.quantity for trade in inside))
         candles[ms] = [ms, prices[0], max(prices), min(prices), prices[-1], volume]

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Protocol
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.outcomes import Totals
+from gossipbook.log.clock import hlc_counter
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.merkle import MerkleTree
 from gossipbook.replica.market import MarketReplica
@@ -97,8 +98,10 @@ class BookRecheck:
                 self.closings[entry.id] = commands
             else:
                 commands = self._revision.commands_in(entry.decoded)
+            not_before_ms = self._not_before_ms[self._next]
+            counter = hlc_counter(entry.effective_hlc)
             for key, command in commands:
-                self.engine.apply(key, command, entry.time_ms, self._not_before_ms[self._next])
+                self.engine.apply(key, command, entry.time_ms, not_before_ms, counter)
             self._next += 1
         return self._next == len(self.entries)
 

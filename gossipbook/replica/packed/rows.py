@@ -96,7 +96,7 @@ def entries_of(rows: Iterable[Row], revision: Revision) -> list[Entry]:
 def play(engine: MatchingEngine, rows: Iterable[Row]) -> None:
     apply = engine.apply
     for hlc, key, command in rows:
-        apply(key, command, hlc >> 16)  # as ``Entry.time_ms``
+        apply(key, command, hlc >> 16, 0, hlc & 0xFFFF)  # ``Entry.time_ms`` and ``hlc_counter``
 
 
 def pack_rows(rows: Sequence[Row], numbers: Mapping[PeerId, int]) -> bytes:

@@ -23,7 +23,7 @@ from gossipbook.encoding import Encodable
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
-from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.clock import hlc_counter, hlc_milliseconds
 from gossipbook.log.entry import MergeKey
 from gossipbook.replica.packed.rows import (
     Row,
@@ -193,7 +193,8 @@ class Segment:
         results = self.unpack_results()
         hlcs, command_keys, commands = zip(*self.rows(), strict=True)
         engine = MatchingEngine(market, begin=unpack(self.snapshot))
-        engine.restore(command_keys, commands, map(hlc_milliseconds, hlcs), results)
+        times_ms, counters = map(hlc_milliseconds, hlcs), map(hlc_counter, hlcs)
+        engine.restore(command_keys, commands, times_ms, counters, results)
         return engine
 
 

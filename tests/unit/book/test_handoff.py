@@ -61,7 +61,7 @@ def test_restored_engine_answers_queries_without_matching(count):
     restored = MatchingEngine(MARKET, begin=first.snapshot())
     results, naive = matched(successor_of(first), later).export(), model()
     keys, commands = zip(*later, strict=True)
-    restored.restore(keys, commands, [1_000] * len(later), results)
+    restored.restore(keys, commands, [1_000] * len(later), [0] * len(later), results)
     expected = [event for events in naive.events[count:] for event in events]
     assert events_of(restored, restored.first_position) == expected
     assert [trade.quantity for trade in restored.trades()] == [2, 1, 4]

@@ -25,6 +25,7 @@ def add(history, outcome, records):
     history.command_keys.append(KEY)
     history.instructions.append(Placement(0, BUY, price=1, quantity=1, order_type=GTC))
     history.times.append(0)
+    history.counters.append(0)
     for code, lots in records:
         history.keys.append(KEY)
         history.codes.append(code)

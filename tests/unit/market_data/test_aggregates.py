@@ -33,7 +33,6 @@ def naive_candles(trades: list[gb.Trade]) -> list[Candle]:
         windows.setdefault(ms - ms % 200, []).append(trade)
     candles = []
     for begin, found in sorted(windows.items()):
-        found.sort(key=lambda trade: (trade.time, trade.command_id))  # stable within a command
         prices = [float(trade.price) for trade in found]
         volume = float(sum(trade.quantity for trade in found))
         candles.append(Candle(begin, prices[0], max(prices), min(prices), prices[-1], volume))

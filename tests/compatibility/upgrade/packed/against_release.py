@@ -134,6 +134,7 @@ def _plain(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [*map(_plain, value)]
     if is_dataclass(value):
-        contents = [_plain(getattr(value, field.name)) for field in fields(value)]
+        names = [field.name for field in fields(value) if not field.name.startswith("_")]
+        contents = [_plain(getattr(value, name)) for name in names]
         return type(value).__name__, contents
     return value

@@ -1,0 +1,78 @@
+"""A candle opens and closes with its first and last trade in merge order."""
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+
+import pytest
+from support.trio_peers import keypair
+
+import gossipbook as gb
+from gossipbook.market_data import Candles
+
+NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
+
+
+def trade_at(second: int, price: int, *, final: bool = False) -> gb.Trade:
+    bid, ask = (gb.OrderId("TEA", keypair(number).peer_id, second, 0) for number in (1, 2))
+    time = NOON + timedelta(seconds=second)
+    trade = gb.Trade(bid, bid, ask, Decimal(price), Decimal(1), "buy", "TEA", None, time)
+    return replace(trade, final=final)
+
+
+def ends(candles: Candles) -> tuple[float | None, float | None]:
+    (candle,) = candles.rows
+    return candle.open, candle.close
+
+
+@pytest.mark.parametrize("witnesses", [0, 1])
+@pytest.mark.parametrize("buyers", [(1, 2), (2, 1)], ids=str)
+def test_trades_of_one_millisecond_are_in_merge_order(buyers: tuple[int, int], witnesses: int):
+    """The seller's clock is fast, so both bids inherit the millisecond of its offers."""
+    genesis = gb.Genesis("shop", [gb.Market("TEA")])
+    cluster = gb.sim.Cluster(genesis, peers=3, witnesses=witnesses, seed=1, watched=True)
+    cluster.run_for(3)
+    cluster.set_clock_offset(0, 0.3)
+    cluster.submit(0, [gb.LimitOrder("TEA", "sell", price=price, quantity=1) for price in (50, 51)])
+    cluster.run_for(0.1)
+    for buyer in buyers:
+        cluster.submit(buyer, gb.LimitOrder("TEA", "buy", price=60, quantity=1))
+        cluster.run_for(0.06)
+    cluster.run_until_converged()
+    for peer in cluster.peers:
+        first, last = peer.trades("TEA")
+        assert (first.price, last.price, first.time) == (50, 51, last.time)
+        snapshot, followed, added = Candles("1d"), Candles("1d"), Candles("1d")
+        snapshot.feed(peer.history("TEA"))
+        for update in peer.updates:
+            followed.feed(update)
+        added.add(last)
+        added.add(first)
+        assert ends(snapshot) == ends(followed) == ends(added) == (50, 51)
+
+
+def test_seal_that_passes_a_trade_moves_it_to_the_end():
+    candles, late, newer, newest = Candles("1d"), trade_at(1, 10), trade_at(2, 20), trade_at(3, 30)
+    candles.feed(gb.Update("TEA", 0, (), (late, newer)))
+    assert ends(candles) == (10, 20)
+    assert candles.feed(gb.Update("TEA", 0, (), (), final=(newer,))) == candles.rows
+    assert ends(candles) == (20, 10)
+    assert candles.feed(gb.Update("TEA", 0, (), (), final=(late,))) is None
+    candles.feed(gb.Update("TEA", 0, (), (newest,)))
+    assert ends(candles) == (20, 30)
+    candles.feed(gb.Update("TEA", 0, (newest, newer), ()))
+    assert ends(candles) == (10, 10) and late in candles and newer not in candles
+
+
+def test_late_trade_follows_the_final_ones():
+    candles, sealed = Candles("1d"), trade_at(2, 20, final=True)
+    candles.feed(gb.Update("TEA", 0, (), (sealed,), final=(sealed,)))
+    candles.feed(gb.Update("TEA", 0, (), (trade_at(1, 10),)))
+    assert ends(candles) == (20, 10)
+
+
+def test_trades_from_the_ledger_stay_before_those_of_later_updates():
+    candles, sealed = Candles("1d"), trade_at(2, 20, final=True)
+    candles.add(trade_at(1, 10, final=True))
+    candles.feed(gb.Update("TEA", 0, (), (sealed,), final=(sealed,)))
+    assert ends(candles) == (10, 20)
