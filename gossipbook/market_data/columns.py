@@ -5,7 +5,7 @@ from dataclasses import is_dataclass
 from decimal import Decimal
 
 from gossipbook.book.commands import CommandId
-from gossipbook.book.events import Event
+from gossipbook.book.events import Event, Trade
 from gossipbook.book.order_book import Book
 from gossipbook.book.reports import CommandRecord
 from gossipbook.genesis.notation import public_fields
@@ -16,7 +16,8 @@ def columns(rows: Iterable[object] | Book) -> dict[str, list[object]]:
 
     ``rows`` are records from a peer or an aggregate (trades, fills, orders, commands, price levels,
     candles), or a book, which gives its orders. Prices and quantities become floats, ids become
-    strings, and times remain aware datetimes. A field that a row lacks is None.
+    strings, and times remain aware datetimes. A field that a row lacks is None. Trades also have
+    the columns ``id``, ``buyer`` and ``seller``, with keys in hex.
     """
     cells = [_cells(row) for row in (rows.orders if isinstance(rows, Book) else rows)]
     names = dict.fromkeys(name for row in cells for name in row)
@@ -29,6 +30,8 @@ def _cells(row: object) -> dict[str, object]:
         return {"time": row.time, "id": str(row.command_id), **command, **_outcome(row.outcome)}
     if is_dataclass(row):
         names = public_fields(row)
+        if isinstance(row, Trade):
+            names += ["id", "buyer", "seller"]
     elif isinstance(row, tuple) and hasattr(row, "_fields"):
         names = list(row._fields)
     else:

@@ -133,7 +133,10 @@ def _check_positions(peer: PeerView, symbol: str, trades: list[gb.Trade], *, fin
             sums.update({(buyer, "bought"): trade.quantity, (buyer, "spent"): value})
             sums.update({(seller, "sold"): trade.quantity, (seller, "received"): value})
     for author in {peer.peer_id, *peer.replica.logs, *(author for author, _ in sums)}:
-        expected = [sums[author, field] for field in ("bought", "sold", "spent", "received")]
+        expected = [
+            sum(sums[key, field] for key in peer.keys_of(author))
+            for field in ("bought", "sold", "spent", "received")
+        ]
         position = [*peer.position(symbol, author, final=final)]
         assert position == expected, f"{peer}, {symbol}: wrong position"
 

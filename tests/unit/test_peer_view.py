@@ -29,6 +29,7 @@ from gossipbook.peer_view import (
 from gossipbook.protocol.messages import News
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
+from gossipbook.sim import peer_key
 from gossipbook.sim.corruption import corrupt
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
@@ -369,3 +370,21 @@ def test_own_trades_follow_a_rollback() -> None:
     assert [trade.buyer for trade in alice.trades("ONE", own=True)] == [carol.peer_id]
     assert bob.trades("ONE", own=True) == []
     assert alice.trades("ONE", own=True, final=True) == []
+
+
+def test_position_and_available_take_a_name_or_a_hex_id_and_refuse_anything_else() -> None:
+    market = gb.Market("ONE", funds={peer_key(index): gb.Funds(10, 500) for index in (0, 1)})
+    cluster = gb.sim.Cluster(gb.Genesis("club", [market]), peers=2)
+    reader, buyer = cluster.peers
+    reader.names[buyer.peer_id] = "cat"
+    cluster.submit(0, gb.LimitOrder("ONE", "sell", price=50, quantity=4))
+    cluster.submit(1, gb.LimitOrder("ONE", "buy", price=50, quantity=4))
+    cluster.run_until_converged()
+    for author in (buyer.peer_id, buyer.peer_id.hex(), "cat", "Cat"):
+        assert reader.position("ONE", author).quantity == 4
+        assert reader.available("ONE", author) == gb.Funds(14, 300)
+    wrong: Any
+    for wrong in ("dog", "", buyer.peer_id.hex()[:8], b"cat", 1, buyer):
+        for read in (reader.position, reader.available):
+            with pytest.raises(gb.UsageError, match=r"unknown member|invalid author="):
+                read("ONE", wrong)

@@ -75,7 +75,7 @@ class Checker:
                 require(rows == naive.orders(), "books equal the replay", f"{peer!r} in {market}")
                 for author in list(self.reference.commands):
                     shown = peer.position(market, author)
-                    summed = self.reference.position(market, author)
+                    summed = self.reference.member_position(market, peer.keys_of(author))
                     require(
                         shown == summed,
                         "positions equal the sum of fills",
@@ -306,8 +306,8 @@ class Checker:
             state, when = self.reference.seals[sample.seal], f"at {sample.time_s:.3f} s"
             require(sample.books == state.books, "books equal the replay", when)
             for market, shown in sample.positions.items():
-                summed = self.reference.position(
-                    market, sample.author, state.command_counts[market]
+                summed = self.reference.member_position(
+                    market, sample.keys, state.command_counts[market]
                 )
                 require(shown == summed, "positions equal the sum of fills", f"{shown} {when}")
             for command in self.reference.commands[sample.author] if sample.caught_up else ():

@@ -16,6 +16,7 @@ from campaigns.blackbox.reference import Reference
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
+from gossipbook.peer.inspection import key_position
 
 BACKDATING = timedelta(seconds=2)
 """How long after a market closes a seal may still include trades dated before the close."""
@@ -78,7 +79,7 @@ class FundsChecker:
             quantity, cash = _endowment(market, lineage)
             earlier = reference.bill(symbol, lineage, 0, first)
             quantity, cash = quantity - earlier.quantity, cash - earlier.cash
-            for position in [peer.position(symbol, key) for key in lineage]:
+            for position in [key_position(peer, symbol, key, final=False) for key in lineage]:
                 quantity += position.bought - position.sold
                 cash += position.received - position.spent
             detail = f"{lineage[0].hex()[:8]} ends with {quantity} and {cash} in {market.symbol}"

@@ -189,6 +189,8 @@ class Sample:
     """The ids of the peer's own orders, open or closed, as ``Peer.orders`` returned them."""
     accounts: dict[str, dict[gb.PeerId, Account]]
     exposures: dict[str, dict[gb.Side, Decimal]]
+    keys: tuple[gb.PeerId, ...]
+    """The keys of its member that the peer knew, which ``positions`` cover."""
 
 
 @dataclass

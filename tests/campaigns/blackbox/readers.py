@@ -13,6 +13,7 @@ from campaigns.blackbox.history import Account, Delivery, History, Page, Poll, S
 import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.market_data import Positions
+from gossipbook.peer.inspection import key_position
 
 SAMPLE_EVERY_S = 0.7
 
@@ -223,7 +224,7 @@ class Recorder:
     def _check_aggregates(self) -> None:
         for (market, final), (positions, changes) in self._aggregates.items():
             shown = {
-                author: self._peer.position(market, author, final=final)
+                author: key_position(self._peer, market, author, final=final)
                 for author in self._history.running
             }
             while changes.read_nowait() is not None:
@@ -258,6 +259,7 @@ class Recorder:
                 if market.funds
             },
             self._exposures(),
+            peer.keys_of(peer.peer_id),
         )
         self._history.samples.append(sample)
         self._history.record_outcomes(orders)

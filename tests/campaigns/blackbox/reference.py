@@ -220,6 +220,12 @@ class Reference:
         """Return the author's position in a market, computed from its fills up to ``until``."""
         return _sum_of(self.fills(market, author, until=until))
 
+    def member_position(
+        self, market: str, keys: Collection[gb.PeerId], until: int | None = None
+    ) -> Position:
+        """Return the sum of the positions of a member's keys."""
+        return _sum_of([fill for key in keys for fill in self.fills(market, key, until=until)])
+
     def bill(
         self, market: str, keys: Collection[gb.PeerId], start: int, seal: int | None = None
     ) -> Position:

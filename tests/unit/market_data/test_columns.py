@@ -31,6 +31,9 @@ def test_trades_become_one_list_for_each_field() -> None:
         "taker_expires": [None, None],
         "maker_expires": [None, None],
         "final": [False, False],
+        "id": [trade.id] * 2,
+        "buyer": [BOB.peer_id.hex()] * 2,
+        "seller": [ALICE.peer_id.hex()] * 2,
     }
     assert columns([]) == {}
 

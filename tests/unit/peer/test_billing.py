@@ -13,7 +13,6 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.market_data import Position
-from gossipbook.peer import inspection
 from gossipbook.replica.history.pruned import PrunedHistory
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.replica import Replica
@@ -53,8 +52,9 @@ async def test_bill_covers_all_keys_of_a_member_from_any_trade_on():
         assert await bob.bill("ONE", 2) == await bob.bill("TWO") == NOTHING
         assert await bob.bill("ONE", member="cat") == NOTHING
         assert (await bob.bill("ONE", member="ann")).cash == 161
-        assert inspection.member_position(bob, "ONE") == bought(4, 161)
-        assert inspection.member_position(ann, "ONE", IDS["bob"], final=True) == bought(4, 161)
+        assert bob.position("ONE") == bought(4, 161)
+        for member in ("bob", "BOB", IDS["bob"], IDS["new bob"], IDS["bob"].hex()):
+            assert ann.position("ONE", member, final=True) == bought(4, 161)
 
 
 async def test_bill_refuses_what_it_cannot_answer():
@@ -368,20 +368,6 @@ async def test_bill_waits_for_a_deferred_replay(monkeypatch):
 
 
 # ------------------------------------------------------------------ warnings
-
-
-@pytest.mark.long
-async def test_position_warns_once_of_an_earlier_key_that_has_traded(caplog):
-    async with classroom("ann", "bob") as (room, ann, _):
-        await room.trade("bob", 3, 40)
-        bob = await room.replace_key("bob", "new bob")
-        await bob.bill("ONE")
-        bob.position("TWO"), bob.position("ONE", IDS["bob"]), ann.position("ONE")
-        inspection.member_position(bob, "ONE")
-        assert not logged(caplog, "covers only")
-        assert bob.position("ONE") == bob.position("ONE") == NOTHING
-        (warning,) = logged(caplog, "covers only")
-        assert IDS["bob"].hex()[:8] in warning and "Peer.bill" in warning
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ import { $, write } from "./elements.js";
 export function drawPosition({ market, account }) {
   const { value, error } = account.position;
   const isKnown = !error && value && value.market === market?.market;
-  const position = isKnown ? (value.all_keys ?? value) : null;
+  const position = isKnown ? value : null;
   const missing = error ? "unknown" : "…";
   write($("#position"), position ? signed(position.quantity) : missing);
   write($("#net-cash"), position ? signed(position.cash) : missing);

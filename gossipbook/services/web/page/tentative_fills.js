@@ -11,7 +11,7 @@ export async function readTentative(market, peer, count) {
   const position = await get("position", { market });
   const trades = await get("trades", { market, own: true, last: count });
   const fills = trades.flatMap((trade) => fillsOf(trade, peer));
-  const { bought, sold } = position.all_keys ?? position;
+  const { bought, sold } = position;
   const volume = fills.map((fill) => fill.quantity).reduce(add, "0");
   return { trades, fills, isComplete: compare(volume, add(bought, sold)) >= 0 };
 }

@@ -52,7 +52,7 @@ async def test_position_shows_the_totals_of_all_keys_of_a_member() -> None:
             answer = await Session(alice).answer(command)
             assert answer.lines[1].text.split() == ["TEA", "10", "-25.00", "10", "0"]
             assert answer.fields["other_keys"] == [bob.peer_id.hex()]
-        assert (answer.fields["bought"], answer.fields["all_keys"]["bought"]) == ("0", "10")
+        assert answer.fields["bought"] == "10"
 
 
 @virtual_time

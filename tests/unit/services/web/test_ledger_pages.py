@@ -158,18 +158,17 @@ async def test_member_selects_the_fills_of_all_its_keys():
             await fills(pages, author="ben", member="ben")
 
 
-async def test_position_of_one_key_adds_the_totals_of_its_member_and_logs_nothing(caplog):
+async def test_position_covers_all_keys_of_its_member_and_logs_nothing(caplog):
     async with successor_of_ben() as successor:
         caplog.clear()
         own = await reads.position(successor, PositionQuery("TEA"))
-        assert (own["cash"], own["all_keys"]["cash"]) == ("-10.00", "-20.00")
-        assert "all_keys" not in await reads.position(successor, PositionQuery("TEA", author="ann"))
+        assert own["cash"] == "-20.00"
         await fills(LedgerPages(successor), last=50)
         assert caplog.messages == []
         await successor.submit(tea("buy", "10.00", 1))
         for final, bought in ((False, "3"), (True, "2")):
             query = PositionQuery("TEA", author=BEN.hex(), final=final)
-            assert (await reads.position(successor, query))["all_keys"]["bought"] == bought
+            assert (await reads.position(successor, query))["bought"] == bought
 
 
 async def test_response_about_one_key_names_the_other_keys_of_its_member():
