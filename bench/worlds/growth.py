@@ -131,14 +131,19 @@ async def reads_in_large_network(count: int, meter: Meter) -> dict[str, float]:
     own = KEYS[0].peer_id
     symbols = [f"M{number}" for number in range(min(count // 5, 1_000))]
     members = {f"m{number}": gb.Keypair.generate().peer_id for number in range(min(count, 3_000))}
-    genesis = gb.Genesis("large", [MARKET, *map(gb.Market, symbols)], members | {"me": own})
-    async with gb.open_peer(genesis, KEYS[0], store=gb.MemoryStore(), alone=True) as peer:
-        order = partial(gb.LimitOrder, side="buy", price=1, quantity=1, expires=timedelta(days=1))
-        receipts = await _submit(peer, [order(symbol) for symbol in (SYMBOL, *symbols[::2])])
-        reads = _reads(peer, receipts[0]) | {"name": lambda: peer.all_names[own]}
-        for name in ("orders", "closed orders", "roots", "statistics"):  # they cover all markets
-            del reads[name]
-        return {name: await _cost(read, meter) for name, read in reads.items()}
+    markets, costs = [MARKET, *map(gb.Market, symbols)], {}
+    for witnesses in ([], [own]):
+        genesis = gb.Genesis("large", markets, members | {"me": own}, witnesses=witnesses)
+        async with gb.open_peer(genesis, KEYS[0], store=gb.MemoryStore(), alone=True) as peer:
+            day = timedelta(days=1)
+            order = partial(gb.LimitOrder, side="buy", price=1, quantity=1, expires=day)
+            receipts = await _submit(peer, [order(symbol) for symbol in (SYMBOL, *symbols[::2])])
+            reads = _reads(peer, receipts[0]) | {"name": lambda: peer.all_names[own]}
+            for name in ("orders", "closed orders", "roots", "statistics"):  # of all markets
+                del reads[name]
+            for name, read in reads.items():
+                costs[f"{len(witnesses)} witnesses, {name}"] = await _cost(read, meter)
+    return costs
 
 
 async def revisions(count: int, meter: Meter) -> dict[str, float]:
@@ -191,7 +196,8 @@ WORKLOADS: dict[str, Workload] = {
 
 
 def _reads(peer: gb.Peer, expired: gb.Receipt) -> dict[str, Callable[[], object]]:
-    return _final_reads(peer) | {
+    final_reads = _final_reads(peer) if peer.genesis.witnesses else {}
+    return final_reads | {
         "best prices": partial(peer.depth, SYMBOL, 1),
         "depth": partial(peer.depth, SYMBOL),
         "book": lambda: peer.book(SYMBOL).best_ask,
@@ -267,4 +273,5 @@ async def _poll(peer: gb.Peer) -> None:
         await trio.sleep(5 * EXPIRY_GAP_S)
         peer.depth(SYMBOL, 1)
         peer.available(SYMBOL)
-        peer.available(SYMBOL, final=True)
+        if peer.genesis.witnesses:
+            peer.available(SYMBOL, final=True)

@@ -192,6 +192,7 @@ async def test_calls_that_the_guide_lists_need_witnesses():
             "bill": lambda: peer.bill("TEA"),
             "exposure": lambda: peer.exposure("TEA"),
             "subscribe": lambda: peer.subscribe("TEA", final=True).__aenter__(),
+            "fills": lambda: peer.fills("TEA", since=0),
             "wait_until_closed": lambda: peer.wait_until_closed("TEA"),
             "approve": lambda: peer.approve(gb.ListMarket(gb.Market("JAM"))),
             "withdraw_approvals": lambda: peer.withdraw_approvals("JAM"),

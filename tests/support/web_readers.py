@@ -92,6 +92,8 @@ class WebReaders(AtEachPeer):
 
     def _pruned_trades(self, peer: SimulatedPeer, market: str) -> list[Trade] | None:
         """Return the trades that the peer has pruned, or None if some were never observed."""
+        if not peer.genesis.witnesses:
+            return []
         final, trades = self._final.setdefault(market, {}), peer.trades(market, final=True)
         count = peer.replica.market(market).final_trade_count - len(trades)
         final.update(enumerate(trades, count))

@@ -1,6 +1,7 @@
 """Without witnesses, each call that needs them names the one to use instead."""
 
 from collections.abc import Awaitable, Callable
+from operator import methodcaller
 from typing import Any
 
 import pytest
@@ -35,6 +36,11 @@ async def subscribe(peer: gb.Peer, **options: Any) -> None:
         (lambda peer: peer.wait_until_closed("ONE"), "peer.now()"),
         (lambda peer: subscribe(peer, final=True), "update.undone"),
         (lambda peer: subscribe(peer, since=0), "update.undone"),
+        *[
+            (methodcaller(read, "ONE", final=True), "leave out final")
+            for read in ("book", "trades", "fills", "commands", "position", "available")
+        ],
+        (lambda peer: peer.fills("ONE", since=0), "without since="),
         (lambda peer: peer.ledger("ONE"), "use trades(market), with own=True"),
         (lambda peer: peer.bill("ONE"), "use position"),
         (lambda peer: peer.exposure("ONE"), "use orders and position"),

@@ -369,7 +369,8 @@ def test_own_trades_follow_a_rollback() -> None:
     cluster.run_until_converged()
     assert [trade.buyer for trade in alice.trades("ONE", own=True)] == [carol.peer_id]
     assert bob.trades("ONE", own=True) == []
-    assert alice.trades("ONE", own=True, final=True) == []
+    with pytest.raises(gb.NoFinality):
+        alice.trades("ONE", own=True, final=True)
 
 
 def test_position_and_available_take_a_name_or_a_hex_id_and_refuse_anything_else() -> None:

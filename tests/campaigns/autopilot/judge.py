@@ -73,7 +73,9 @@ class Judge:
             self._skipped |= {row.id for row in earlier if isinstance(row, gb.Trade)}
             self._counts["histories that a state sync has skipped"] += 1
             earlier = set()
-        rows = {*peer.fills("TEA", final=True), *peer.trades("TEA", final=True)}
+        own = peer.trades("TEA", final=True, own=True)
+        count = sum(fill.order_id.author == peer.peer_id for trade in own for fill in trade.fills)
+        rows = {*peer.fills("TEA", count, final=True), *peer.trades("TEA", final=True)}
         require(earlier <= rows, "old fills read the same", f"{member} lacks {earlier - rows}")
         self._reads[member] = peer.finality.seal, rows
 

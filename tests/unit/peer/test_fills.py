@@ -72,7 +72,7 @@ async def test_checkpoint_preserves_fills_but_invalidates_a_pruned_cursor() -> N
         while not peer.replica.history("ONE").retained.pruned_count:
             await peer.submit(limit("sell", 20))
             await trio.sleep(0.5)
-        with pytest.raises(gb.HistoryForgotten, match="omit since="):
+        with pytest.raises(gb.HistoryForgotten, match="new cursor"):
             peer.fills("ONE", since=2)
         with pytest.raises(gb.UsageError, match="final_position"):
             peer.fills("ONE", since=-1)
@@ -131,3 +131,17 @@ async def test_own_trades_span_checkpoints_and_end_where_history_is_pruned() -> 
         assert lots(alice.trades("ONE", own=True)) == expected
         for last in range(1, made):
             assert lots(alice.trades("ONE", last, own=True)) == expected[-last:]
+
+
+async def test_fills_raise_if_some_that_were_asked_for_are_pruned() -> None:
+    async with linked_peers(2, genesis=network_of(20)) as (peer, other):
+        await peer.place([limit("sell", 10, 7), limit("buy", 10, 7)])
+        while not all(each.trades("ONE") == [] for each in (peer, other)):
+            await peer.submit([limit("sell", 20)] * 10)
+            await trio.sleep(0.5)
+        await peer.place([limit("sell", 10, 3), limit("buy", 10, 3)])
+        for last in (None, 3):
+            with pytest.raises(gb.HistoryForgotten, match=r"newest 2 fills.*ledger.*own=True"):
+                peer.fills("ONE", last)
+        assert lots(peer.fills("ONE", 2)) == [3, 3]
+        assert other.fills("ONE") == [], "it knows that none of the pruned trades was its own"

@@ -47,17 +47,6 @@ async def test_store_releases_the_loaded_entries_once_they_are_pruned(is_file, t
     assert not await run(30)
 
 
-async def test_final_reads_without_witnesses_replay_nothing():
-    funds = gb.Funds(quantity=50, cash=5_000)
-    market = gb.Market("ONE", funds={KEY.peer_id: funds})
-    async with gb.open_peer(gb.Genesis("plain", [market]), KEY) as peer:
-        empty = peer.book("ONE")
-        await peer.submit([*PAIR, limit("buy", 90)])
-        assert peer.available("ONE") != funds
-        assert (peer.book("ONE", final=True), peer.available("ONE", final=True)) == (empty, funds)
-        assert peer.statistics().applied_commands == 3
-
-
 async def test_engine_that_fails_within_a_command_delivers_only_that_command():
     order = gb.LimitOrder("ONE", "buy", price=1, quantity=1, expires=timedelta(hours=1))
     async with gb.open_peer(PLAIN, KEY) as peer:

@@ -209,7 +209,9 @@ async def test_result_has_the_fills_that_a_state_sync_has_skipped() -> None:
         assert [fill.price for fill in filled.fills] == [8, 9]
         assert resting.fills[0].price == 10
         await trio.sleep(3)
-        assert [fill.price for fill in buyer.fills("ONE")] == [11], "the others were skipped"
+        assert [fill.price for fill in buyer.fills("ONE", 1)] == [11]
+        with pytest.raises(gb.HistoryForgotten):  # the others were skipped
+            buyer.fills("ONE", 2)
         results = await buyer.place(orders, client_id=1)
         assert [[fill.price for fill in r.fills] for r in results] == [[8, 9], [10, 11], []]
 
@@ -231,7 +233,7 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
     async with gb.open_peers(genesis, 1, witnesses=1) as (peer,):
         orders = [limit("sell", 8), limit("buy", 8)]
         first = await peer.place(orders, client_id=1)
-        while peer.fills("ONE"):
+        while peer.trades("ONE"):
             await peer.place([limit("sell", 90)] * 4)
             await trio.sleep(1)
         assert (await peer.place(orders, client_id=1))[0].fills == first[0].fills

@@ -37,4 +37,4 @@ def test_result_has_the_fills_that_a_state_sync_has_skipped(quantity: int, state
     cluster.heal()
     result = buyer.place(limit("buy", 9, quantity), client_id="1")
     assert (result.state, [fill.price for fill in result.fills]) == (state, [8, 9])
-    assert buyer.fills("ONE") == []
+    assert buyer.trades("ONE", own=True) == []

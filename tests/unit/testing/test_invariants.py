@@ -1,6 +1,7 @@
 """An invariant fails when it is broken, never otherwise, and does not change the run."""
 
 import random
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 
@@ -151,8 +152,9 @@ def read_everything(peer):
     for read in peer.now, peer.links, peer.statistics:
         read()
     for read in peer.book, peer.trades, peer.fills, peer.available, peer.position:
-        read("TEA")
-        read("TEA", final=True)
+        with suppress(gb.HistoryForgotten):
+            read("TEA")
+            read("TEA", final=True)
     for read in peer.depth, peer.orders, peer.history, peer.exposure:
         read("TEA")
 

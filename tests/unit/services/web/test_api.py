@@ -132,7 +132,7 @@ async def test_read_routes_return_the_peers_book_trades_candles_and_status() -> 
         await site.peer.submit([limit("sell", 100 + step, 2) for step in range(5)])
         _, book = await site.ask("/api/book?market=ONE&levels=2")
         assert book == {"market": "ONE", "bids": [], "asks": [["100", "2"], ["101", "2"]]}
-        assert await site.ask("/api/trades?market=ONE&last=5&final=true") == (200, [])
+        assert await site.ask("/api/trades?market=ONE&last=5") == (200, [])
         assert await site.ask("/api/candles?market=ONE&interval=1m") == (200, [])
         _, reply = await site.ask("/api/peer")
         assert (reply["peer_id"], reply["network"]) == (site.peer.peer_id.hex(), "web")

@@ -192,7 +192,7 @@ async def test_network_without_witnesses_has_positions_but_no_final_fills() -> N
         assert (await api.ok("GET /api/position?market=ONE"))["spent"] == "21"
         for query in ("fills?market=ONE", "ledger?market=ONE", "position?final=true"):
             reply = await api.request(f"GET /api/{query}")
-            assert reply.error == (400, "NoFinality") and "is final" in reply.json["message"]
+            assert reply.error == (400, "NoFinality") and "no witnesses" in reply.json["message"]
 
 
 async def test_closed_orders_are_listed_by_market_oldest_first() -> None:

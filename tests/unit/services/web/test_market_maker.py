@@ -265,11 +265,11 @@ async def test_bot_saves_each_fill_once_despite_crashes_pruning_and_state_sync(
 
                 # The bot is offline while its fills are pruned, and the units become finer.
                 await trade_with_itself(peer)
-                missed = peer.fills("TEA", last=1)
+                (missed,) = peer.trades("TEA", last=1, own=True)
                 await list_market(FINER_TEA, witness, trader, peer)
                 await take_both_quotes(trader)
                 await pass_live_checkpoints(witness)
-                await until(lambda: missed[0] not in peer.fills("TEA"), "the fills are pruned")
+                await until(lambda: missed not in peer.trades("TEA"), "the fills are pruned")
                 async with trading(random, witness, trader):
                     await kill_at_steps(bot, peer, steps[1::2])
                 async with bot.running():

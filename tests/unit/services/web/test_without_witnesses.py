@@ -41,7 +41,6 @@ async def test_own_trades_are_tentative_and_name_the_counterparty() -> None:
         assert await read("own=true") == [("1", False, "bob"), ("2", False, "bob")]
         assert await read("own=true&last=1") == [("2", False, "bob")]
         assert await read("own=false&last=1") == [("7", False, None)]
-        assert await read("own=true&final=true") == []
 
 
 @pytest.mark.parametrize(
@@ -51,6 +50,8 @@ async def test_own_trades_are_tentative_and_name_the_counterparty() -> None:
         ("GET /api/ledger?market=TEA&since=0", "/api/trades?own=true"),
         ("GET /api/exposure?market=TEA", "/api/position and the open orders of /api/orders"),
         ("GET /api/position?market=TEA&final=true", "leave out final"),
+        ("GET /api/trades?market=TEA&own=true&final=true", "leave out final"),
+        ("GET /api/available?market=TEA&final=true", "leave out final"),
     ],
 )
 async def test_read_that_needs_finality_names_its_replacement(route: str, remedy: str) -> None:
