@@ -54,7 +54,7 @@ IN_PROCESS = SIMULATOR | {
 CAMPAIGNS = IN_PROCESS | {
     "measures": Campaign("measures.campaign:play_seed", "the measures of a study are recounted"),
     "measures-tiny": Campaign("measures.campaign:play_tiny", TINY_SUMMARY),
-    "differential": Campaign("differential.campaign:play_seed", "a program on three releases"),
+    "differential": Campaign("differential.campaign:play_seed", "a program on two releases"),
     "fuzz": Campaign("fuzz.campaign:fuzz", "coverage-guided fuzzing; counts inputs", "inputs"),
     "fuzz-tiny": Campaign("fuzz.packing:play_tiny", "20 drawn scripts per seed, with tiny windows"),
     "crash": Campaign("crash.campaign:play_trial", "a peer is killed; counts kills", "kills"),
