@@ -4,7 +4,8 @@ Modules, in reading order::
 
     test cases, and running them     cases.py, runner.py
     CSV tables, from bytes to cases  csv_records.py, table_rows.py, table_columns.py,
-                                     table_words.py, event_logs.py, table_numbers.py, order_table.py
-    warnings about a table           ignored_cells.py, ignored_columns.py
+                                     table_words.py, event_logs.py, table_numbers.py,
+                                     table_times.py, order_table.py
+    doubts about a table             hidden_changes.py, ignored_cells.py, ignored_columns.py
     other formats                    lobster.py, tape.py
 """

@@ -40,8 +40,13 @@ _FRACTION = re.compile(r"(?<=:\d\d:\d\d)[.,](\d{1,18})")
 _ZONE_NAME = re.compile(r" (?![AP]M)[A-Z]{2,5}$")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
+_BARE_HOUR = re.compile(r"(?<![\d:+-])\d:\d\d(?![\d:.,]* ?[AP]M)")  # "1:01" may be after noon
+
 _HOUR_S = 3_600
+_LOWEST_ABSOLUTE_NUMBER = 19_700_101
+"""A date such as 20260302, and any time since 1970, is at least this."""
 _OR_REMOVE = "or remove the column to replay the rows from top to bottom"
+_SORT = f"sort the file with its oldest row first, {_OR_REMOVE}"
 
 
 def in_time_order(path: str, table: Table) -> Table:
@@ -96,7 +101,10 @@ def _has_times(column: Column, table: Table) -> bool:
     if _OTHER_MOMENT.search(head):
         return False
     texts = (text for text in map(column.text, table.rows) if not is_blank(text))
-    return bool(_TIME_HEAD.search(head)) or all(map(_DATED_CLOCK.fullmatch, texts))
+    if _TIME_HEAD.search(head):  # a small number there may be a duration, such as a lifetime
+        is_moment = _CREATED.search(head) or _UPDATED.search(head)
+        return bool(is_moment) or not any(map(_is_relative_number, texts))
+    return all(map(_DATED_CLOCK.fullmatch, texts))
 
 
 def _repeated_ids(table: Table) -> Column | None:
@@ -157,16 +165,50 @@ def _sorted_as(rows: list[Row], columns: Sequence[Column], *, is_day_first: bool
     falls = sum(before > after for before, after in pairwise(times))
     if not falls:
         return rows
+    ties = len(times) - 1 - rises - falls
     timed = list(zip(times, rows, strict=True))
-    if falls > rises:  # the newest row is first, so also among rows with equal times
-        timed.reverse()
-    if len(columns) == 1 and _CLOCK.match(columns[0].text(rows[0])):
-        for ((before,), _), ((after,), row) in pairwise(timed):
-            if not -_HOUR_S < after - before < 12 * _HOUR_S:
-                raise columns[0].error(
-                    row, f"may belong to another day; add a column 'date', {_OR_REMOVE}"
-                )
+    first_fall = next(row for (before, _), (after, row) in pairwise(timed) if after < before)
+    if not rises and falls >= ties:  # the newest row is first, so also among equal times
+        _require_one_day(timed[::-1], columns)
+        return rows[::-1]
+    if falls >= rises and len(set(times)) < len(times):
+        problem = "leaves in doubt whether rows with equal times are oldest or newest first"
+        raise columns[-1].error(first_fall, f"{problem}; {_SORT}")
+    if not _are_absolute(rows, columns):
+        problem = "may belong to another day, round or half of the day"
+        raise columns[-1].error(first_fall, f"{problem}; write 2026-03-02 09:30:00, {_SORT}")
     return [row for _, row in sorted(timed, key=lambda pair: pair[0])]
+
+
+def _require_one_day(
+    timed: Sequence[tuple[tuple[Decimal, ...], Row]], columns: Sequence[Column]
+) -> None:
+    """Refuse rising times of day that jump, as the reverse of a file that passes midnight does."""
+    if len(columns) > 1 or not _CLOCK.match(columns[0].text(timed[0][1])):
+        return
+    for ((before,), _), ((after,), row) in pairwise(timed):
+        if after - before >= 12 * _HOUR_S:
+            raise columns[0].error(
+                row, f"may belong to another day; add a column 'date', {_OR_REMOVE}"
+            )
+
+
+def _are_absolute(rows: Sequence[Row], columns: Sequence[Column]) -> bool:
+    """Return whether the times can only be read as moments, so that they may overrule the file's
+    order. Without a date or half of the day, a time that falls may have begun anew.
+    """
+    for row in rows:
+        first = columns[0].text(row)
+        if _CLOCK.match(first) or _is_relative_number(first):
+            return False
+        if _BARE_HOUR.search(columns[-1].text(row).upper()):
+            return False
+    return True
+
+
+def _is_relative_number(text: str) -> bool:
+    number = number_in(text)
+    return number is not None and number < _LOWEST_ABSOLUTE_NUMBER
 
 
 def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> list[Decimal]:

@@ -660,13 +660,20 @@ def timed(heads: str, *times: str) -> list[str]:
     return [f"id;side;price;qty;{heads}", *rows]
 
 
+RELATIVE_TIMES = [
+    "time|9:59:59|10:00|10:00:00.5",
+    "Time|11:59 AM|12:01 PM|1:00 PM",
+    "time|09:30:00.000000001|09:30:00.000000002|09:30:00.00000001",
+    "timestamp|999|1000|1000,5",
+    "expire_time;updated_at;created_at|3;3;1|2;2;2|1;1;3",
+]
+"""Without a date, times that rise and fall may have begun anew."""
+
+
 @pytest.mark.parametrize(
     "columns",
     [
-        "time|9:59:59|10:00|10:00:00.5",
-        "Time|11:59 AM|12:01 PM|1:00 PM",
-        "time|09:30:00.000000001|09:30:00.000000002|09:30:00.00000001",
-        "timestamp|999|1000|1000,5",
+        *RELATIVE_TIMES,
         "ts|1772443800000000001|1772443800000000002|1772443800000000003",
         "time|2026-03-02T10:30+01:00|2026-03-02 09:31Z|2026-03-02T04:32:00-05:00",
         "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
@@ -674,13 +681,15 @@ def timed(heads: str, *times: str) -> list[str]:
         "Zeit|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
         "date;time|31/01/26;16:00|01/02/26;09:00|01/02/26;09:01",
         "time|Mar 2, 2026 09:30 EST|1-Apr-2026 09:30 EST|1 April 2026 09:31 EST",
-        "expire_time;updated_at;created_at|3;3;1|2;2;2|1;1;3",
     ],
 )
 def test_rows_are_replayed_in_the_order_of_their_times(replay: Replay, columns: str) -> None:
     head, *rows = timed(*columns.split("|"))
     for order in ((0, 1, 2), (2, 1, 0), (1, 0, 2)):
         outcome = replay("\n".join([head, *(rows[at] for at in order)]))
+        if order == (1, 0, 2) and columns in RELATIVE_TIMES:
+            assert outcome.status == 2 and "another day, round or half" in outcome.stderr
+            continue
         assert outcome.rows("trades") == ["C A 10 5"]
         assert ("oldest first" in outcome.stderr) == (order != (0, 1, 2))
 
@@ -710,6 +719,8 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
         ("date|02/03/2026|03/02/2026|04/04/2026", "3: column 'date': '03/02/2026' may begin"),
         ("time|23:59|23:59:30|00:01", "4: column 'time': '00:01' may belong to another day"),
         ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
+        ("round;time|1;5|1;40|2;9", "4: column 'time': '9' may belong to another day, round"),
+        ("date;time|2026-03-02;12:58|2026-03-02;12:59|2026-03-02;1:01", "4: column 'time': '1:01'"),
     ],
 )
 def test_times_that_leave_the_order_in_doubt_are_refused(
@@ -718,6 +729,16 @@ def test_times_that_leave_the_order_in_doubt_are_refused(
     outcome = replay("\n".join(timed(*columns.split("|"))))
     assert (outcome.status, outcome.reports) == (2, [])
     assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+def test_one_step_back_does_not_reverse_rows_with_equal_times(replay: Replay) -> None:
+    lines = [*timed("time", "9:30", "9:30", "9:30"), "D;buy;1;1;9:29"]
+    outcome = replay("\n".join(lines))
+    assert outcome.status == 2 and "oldest or newest first; sort the file" in outcome.stderr
+
+
+def test_duration_is_not_taken_for_a_time(replay: Replay) -> None:
+    assert replay("\n".join(timed("lifetime", "60", "45", "30"))).rows("trades") == ["C A 10 5"]
 
 
 def test_row_without_a_time_keeps_its_place_in_a_sorted_file(replay: Replay) -> None:
