@@ -58,7 +58,7 @@ def difference(old: Branch, new: Branch, redated: set[Key] | None = None) -> Dif
     redated = set() if redated is None else redated
     in_old, in_new = _Changes(old, displaced, redated), _Changes(new, displaced, redated)
     for old_row, new_row in zip(in_old.walk(kept), in_new.walk(kept), strict=True):
-        new_key, new_command, _, _, orders, _, _ = new_row
+        new_key, new_command, _, _, _, orders, _, _ = new_row
         if old_row == new_row and not displaced and redated.isdisjoint(orders):
             continue
         in_old.add_current()

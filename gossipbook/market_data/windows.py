@@ -294,6 +294,7 @@ class _Prices:
 class Candles(Aggregate[list[Candle]]):
     """Candles of one market, for any window length that ``Windows`` accepts; weeks begin on
     Mondays. A candle opens and closes with its first and last trade in merge order.
+    With witnesses, that needs ``feed``: ``add`` cannot tell that a trade was sealed late.
 
     ``changes`` returns a list of the candles that have changed, oldest first: usually only the
     latest, and an earlier one if a trade in it was rolled back or arrived late.

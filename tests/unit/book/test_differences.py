@@ -142,7 +142,7 @@ def test_copies_and_rows_have_every_column_of_the_history():
     copy = history.copy_from(0)
     assert [name for name in columns if getattr(copy, name) != getattr(history, name)] == []
     (row,) = history.rows(1)
-    assert row == ((BEN, 0, 0), buy(5), 2, 0, [(ANN, 0, 0)], [5], [1])
+    assert row == ((BEN, 0, 0), buy(5), 2, 0, 0, [(ANN, 0, 0)], [5], [1])
     assert len(row) == len({*columns} - {"starts"})
 
 
