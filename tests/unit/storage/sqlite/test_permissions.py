@@ -64,15 +64,14 @@ def test_ledger_repair_keeps_the_mode_and_hides_the_corrupt_copy(path, mode):
 
 
 @either_mode
-def test_continuation_keeps_the_mode_and_hides_the_old_history(path, mode):
+def test_continuation_keeps_the_mode_also_for_the_old_history(path, mode):
     filled(path)
     path.chmod(mode)
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         file.load()
         file.go_on(gb.Genesis("next", [gb.Market("TEA")]), Write())
     found = modes(path)
-    assert found.pop("") == mode
-    assert [*found.values()] == [0o600]
+    assert [*found.values()] == [mode, mode], "the store, and its copy"
 
 
 @pytest.mark.parametrize(("suffix", "save"), [(".members", save_names), (".names", write_names)])
