@@ -239,6 +239,8 @@ async def peers(call):
             call(read, "TEA")
         for read in (peer.position, peer.position_since, peer.final_position):
             call(read, "TEA")
+        for read in (peer.position, peer.available):
+            call(read, "TEA", peer.peer_id.hex())
         async with call(peer.subscribe, "TEA", buffer=9, since=0) as updates:
             call.note(await anext(updates))
         async with call(peer.events, buffer=9) as events:
