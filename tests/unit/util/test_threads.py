@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 from support.scenario import GENESIS
 from support.trio_peers import keypair
-from support.virtual_time import real_time, virtual_time
+from support.virtual_time import real_time
 
 import gossipbook as gb
 from gossipbook.transport import tcp
@@ -50,10 +51,13 @@ async def test_service_starts_and_stops_while_the_programs_threads_are_busy(name
             pass
 
 
-@virtual_time
-async def test_virtual_time_uses_a_thread_only_for_a_call_that_needs_the_event_loop():
-    assert await in_thread(threading.get_ident) == threading.get_ident()
-    assert await in_thread(threading.get_ident, needs_event_loop=True) != threading.get_ident()
+def test_virtual_time_uses_a_thread_only_for_a_call_that_needs_the_event_loop():
+    async def main():
+        assert await in_thread(threading.get_ident) == threading.get_ident()
+        assert await in_thread(threading.get_ident, needs_event_loop=True) != threading.get_ident()
+
+    # No deadline is set, since the clock would jump to it while the thread runs.
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
 def test_no_module_uses_the_default_limiter():
