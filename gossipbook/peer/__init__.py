@@ -17,6 +17,6 @@ Modules, in reading order::
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py
     keys and their stores       key_file.py, reused_keys.py
-    our own stores              built_in_stores.py
+    stores with a cache         cached_start.py
     stores of older releases    legacy_stores.py
 """

@@ -51,13 +51,13 @@ class CacheKeeper:
     def __init__(
         self, driver: Driver, packer: Packer, store: "OpenSqliteStore", nursery: trio.Nursery
     ) -> None:
-        assert store._cache is not None, "the store was not opened for a peer"
+        assert store.cache is not None, "the store was not opened for a peer"
         self._store = store
         self._driver = driver
         self._protocol = driver.protocol
         self._replica = driver.protocol.replica
         self._packer = packer
-        self._file = store._cache
+        self._file = store.cache
         self._nursery = nursery
         self._saved_count = packer.cached_count  # the replica's ``applied_count`` in the file
         self._lacks_excerpts = packer.cached_count > 0
@@ -137,13 +137,13 @@ class CacheKeeper:
         if not (self._driver.closed or self._is_stored(lengths)):
             await trio.sleep(STORE_WAIT_S + protocol.config.persist_us / 1e6)
         if self._is_stored(lengths):
-            logs = self._store._logs()
+            logs = self._store.logs()
             if await in_thread(self._file.write, logs, records):
                 self._saved_count = applied_count
 
     def _is_stored(self, lengths: Mapping[PeerId, int]) -> bool:
         """Return whether the store has each log up to its length, as the next start needs."""
-        stored = {log.author: log.length for log in self._store._logs()}
+        stored = {log.author: log.length for log in self._store.logs()}
         return all(stored.get(author, 0) >= length for author, length in lengths.items())
 
     async def _pace(self, steps: Iterator[T]) -> list[T]:

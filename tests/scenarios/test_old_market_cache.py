@@ -4,6 +4,7 @@ import shutil
 import sqlite3
 import threading
 from contextlib import closing, contextmanager
+from itertools import count
 from pathlib import Path
 from unittest.mock import Mock, patch
 
@@ -16,6 +17,7 @@ from support.trio_peers import until
 from support.virtual_time import run_in_virtual_time, virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.peer.cache_keeper import WRITE_GAP_S
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.packed.packer import Packer
@@ -343,7 +345,7 @@ async def test_cached_start_precedes_the_transport_and_can_be_cancelled():
 
     with (
         patch.object(Packer, "_step", cancelling),
-        patch("gossipbook.peer.built_in_stores.restored_for_peer", restoring),
+        patch("gossipbook.peer.cached_start.restored_for_peer", restoring),
         trio.CancelScope() as scope,
     ):
         async with ann(transport=transport):
@@ -426,6 +428,48 @@ async def test_users_subclass_of_our_store_gets_no_cache():
     async with ann(store=Mine(STORE)) as peer:
         await trade(peer, 20)
     assert not CACHE.exists()
+
+
+@virtual_time
+async def test_users_subclass_that_declares_the_ability_gets_a_cache():
+    class Mine(gb.SqliteStore):
+        abilities = gb.SqliteStore.abilities
+
+    async with ann(store=Mine(STORE)) as peer:
+        await trade(peer, 20)
+    assert CACHE.exists()
+
+
+def open_test_cluster():
+    paths = (Path(f"{number}.db") for number in count())
+    return testing.open_cluster(GENESIS, 2, store=lambda: gb.SqliteStore(next(paths)))
+
+
+@virtual_time
+@pytest.mark.parametrize("store", ["kept", "stale"])
+async def test_test_peer_restarts_from_its_cache_only_if_that_fits(store):
+    async with open_test_cluster() as cluster:
+        await trade(cluster.peers[0], 20)
+        await cluster.wait_until_converged()
+        await cluster.leave(1)
+        cache = Path("1.db.cache").read_bytes()
+        with patch.object(cache_file, "read_cache", wraps=cache_file.read_cache) as read_cache:
+            peer = await cluster.restart(1, store)
+        assert cache and read_cache.call_count == 1
+        assert (peer.replica.packer.cached_count > 0) == (store == "kept")
+        await cluster.wait_until_converged()
+        assert len(peer.trades("TEA")) == 20
+
+
+@virtual_time
+async def test_test_peer_with_a_full_disk_writes_no_cache():
+    async with open_test_cluster() as cluster:
+        await trade(cluster.peers[0], 20)
+        await trio.sleep(5)
+        Path("1.db.cache").unlink(missing_ok=True)
+        cluster.set_store_failing(1, True)
+        await cluster.leave(1)
+    assert not Path("1.db.cache").exists()
 
 
 @virtual_time

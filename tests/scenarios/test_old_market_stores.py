@@ -89,7 +89,12 @@ class Wrapper:
             yield self.opened
 
 
-@pytest.mark.parametrize("kind", [Subclass, Wrapper])
+class ForwardingWrapper(Wrapper):
+    def __getattr__(self, name):
+        return getattr(self._inner, name)
+
+
+@pytest.mark.parametrize("kind", [Subclass, Wrapper, ForwardingWrapper])
 async def test_users_store_sees_all_entries(kind, path):
     before, store = await fill(path), kind(path)
     async with open_named("ann", store=store) as ann:

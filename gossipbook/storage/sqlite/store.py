@@ -26,8 +26,8 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -43,6 +43,7 @@ from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import PagedState, StoredState, Write, without_pruned
 from gossipbook.storage.environment import NO_ROOM, condition_of, explain
+from gossipbook.storage.interface import StoreAbilities
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.cache_file import CacheFile
 from gossipbook.storage.sqlite.database import LogFile
@@ -73,7 +74,8 @@ class SqliteStore:
       are unknown to this store.
     """
 
-    _packs = False
+    abilities = StoreAbilities(is_file=True, needs_no_tasks=True, has_cache=True)
+    """What a peer may assume of this class. A subclass declares its own."""
 
     def __init__(
         self,
@@ -92,26 +94,19 @@ class SqliteStore:
     def __repr__(self) -> str:
         return f"SqliteStore({str(self.path)!r})"
 
-    @contextmanager
-    def _packing(self) -> Iterator[None]:
-        """Let an ``open`` in this block load a ``PagedState``, which only a peer can use."""
-        self._packs = True
-        try:
-            yield
-        finally:
-            self._packs = False
-
     @asynccontextmanager
-    async def open(self, genesis: Genesis, peer_id: PeerId) -> AsyncIterator[OpenSqliteStore]:
+    async def open(
+        self, genesis: Genesis, peer_id: PeerId, *, for_peer: bool = False
+    ) -> AsyncIterator[OpenSqliteStore]:
         """Lock, verify and load the file, and keep it open for the duration of the ``async with``
-        block.
+        block. ``for_peer`` reads the cache too, and packs old entries, which only a peer can use.
 
         Raises StoreError if it is in use, belongs to another network or peer, was written by a
         newer version, or cannot be read.
         """
         require_trio("SqliteStore.open", "pass the store to gossipbook.aio.open_peer")
         worker = Worker()
-        opened = OpenSqliteStore(self, genesis.origin, peer_id, worker)
+        opened = OpenSqliteStore(self, genesis.origin, peer_id, worker, for_peer=for_peer)
         try:
             await worker.run(opened.open)
             await worker.run(partial(save_names, opened._path, genesis.names))
@@ -130,11 +125,17 @@ class OpenSqliteStore:
     """A ``SqliteStore`` in use."""
 
     def __init__(
-        self, store: SqliteStore, genesis: Genesis, peer_id: PeerId, worker: Worker
+        self,
+        store: SqliteStore,
+        genesis: Genesis,
+        peer_id: PeerId,
+        worker: Worker,
+        *,
+        for_peer: bool,
     ) -> None:
         self._path = absolute(store.path)
         self._keep = store.keep
-        self._cache = CacheFile(self._path, genesis.network_id, peer_id) if store._packs else None
+        self.cache = CacheFile(self._path, genesis.network_id, peer_id) if for_peer else None
         self._has_trusted_checkpoint = store.checkpoint is not None
         self.genesis = genesis
         """The network that the file belongs to."""
@@ -187,14 +188,14 @@ class OpenSqliteStore:
 
     def _load(self, file: LogFile) -> StoredState:
         """Load the file, with the help of its cache if that fits. A useless cache is deleted."""
-        if self._cache is None:
+        if self.cache is None:
             return file.load()
-        stored = file.load(packs=True, cached=self._cache.read())
+        stored = file.load(packs=True, cached=self.cache.read())
         if not isinstance(stored, PagedState) or stored.summary is None:
-            self._cache.discard()
+            self.cache.discard()
         return stored
 
-    def _logs(self) -> list[AuthorRow]:
+    def logs(self) -> list[AuthorRow]:
         """Return the logs that the file is known to have, without blocking."""
         file = self._file
         return [] if file is None else file.logs()

@@ -1,10 +1,10 @@
-"""What ``open_peer`` does only with the library's own stores: it loads them packed, starts from
-their cache, and releases their entries. A user's class gets none of that, even if it wraps ours.
+"""What ``open_peer`` does with a store that has a cache: it loads the store packed, starts from the
+cache, keeps that up to date, and releases the store's entries.
 """
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -17,7 +17,7 @@ from gossipbook.peer.driver import Driver
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import PagedState, StoredState, restored_for_peer
-from gossipbook.storage.interface import OpenStore, Store
+from gossipbook.storage.interface import OpenStore, Store, abilities_of
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.threads import in_thread
@@ -26,11 +26,13 @@ if TYPE_CHECKING:
     from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
 
-def packing_while_loading(store: Store) -> AbstractContextManager[None]:
-    """Let our file store pack what it loads. A user's class may read ``stored.entries``."""
-    if _is_built_in_file(store):
-        return cast("SqliteStore", store)._packing()
-    return nullcontext()
+def open_for_peer(
+    store: Store, genesis: Genesis, peer_id: PeerId
+) -> AbstractAsyncContextManager[OpenStore]:
+    """Open a store, with its cache if it has one."""
+    if abilities_of(store).has_cache:
+        return cast("SqliteStore", store).open(genesis, peer_id, for_peer=True)
+    return store.open(genesis, peer_id)
 
 
 async def restore_from_cache(
@@ -49,10 +51,10 @@ async def restore_from_cache(
 
 
 def release_entries(store: Store, opened: OpenStore, *, is_temporary: bool) -> None:
-    """Keep a built-in store from holding the entries that the replica packs, if it need not."""
+    """Keep a store from holding the entries that the replica packs, if it need not."""
     if isinstance(store, MemoryStore) and is_temporary:
         store._keeps_entries = False
-    elif _is_built_in_file(store):
+    elif abilities_of(store).has_cache:
         opened.stored.entries = []
         if isinstance(opened.stored, PagedState):
             opened.stored.release()
@@ -61,24 +63,8 @@ def release_entries(store: Store, opened: OpenStore, *, is_temporary: bool) -> N
 def cache_keeper(
     store: Store, opened: OpenStore, driver: Driver, nursery: trio.Nursery
 ) -> CacheKeeper | None:
-    """Return the keeper of the cache, if this is our file store and the replica packs."""
+    """Return the keeper of the cache, if the store has one and the replica packs."""
     packer = driver.protocol.replica.packer
-    if packer is None or not _is_built_in_file(store):
+    if packer is None or not abilities_of(store).has_cache:
         return None
     return CacheKeeper(driver, packer, cast("OpenSqliteStore", opened), nursery)
-
-
-def is_built_in(store: object) -> bool:
-    return type(store).__module__.startswith("gossipbook.")
-
-
-def is_file(store: Store) -> bool:
-    if isinstance(store, MemoryStore):
-        return False
-    from gossipbook.storage.sqlite.store import SqliteStore  # lazy: slow to import
-
-    return isinstance(store, SqliteStore)
-
-
-def _is_built_in_file(store: Store) -> bool:
-    return is_built_in(store) and is_file(store)
