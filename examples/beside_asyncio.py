@@ -17,6 +17,7 @@ GENESIS = gb.Genesis(
     "beside asyncio",
     [gb.Market("TEA", tick_size="0.05")],
     members={"alice": ALICE.peer_id, "bob": BOB.peer_id},
+    witnesses=[ALICE.peer_id, BOB.peer_id],
 )
 
 

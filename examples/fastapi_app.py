@@ -10,7 +10,8 @@ import gossipbook.aio
 @asynccontextmanager
 async def lifespan(app: FastAPI):
     key = gossipbook.Keypair.generate()
-    genesis = gossipbook.Genesis("tea", [gossipbook.Market("TEA")], {"me": key.peer_id})
+    tea = gossipbook.Market("TEA")
+    genesis = gossipbook.Genesis("tea", [tea], {"me": key.peer_id}, witnesses=[key.peer_id])
     async with gossipbook.aio.open_peer(genesis, key) as app.state.peer:
         yield
 

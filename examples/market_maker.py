@@ -18,9 +18,8 @@ import gossipbook as gb
 
 MAKER, CUSTOMER = gb.Keypair.generate(), gb.Keypair.generate()
 TEA = gb.Market("TEA", tick_size="0.05")
-GENESIS = gb.Genesis(
-    "market maker", [TEA], members={"maker": MAKER.peer_id, "customer": CUSTOMER.peer_id}
-)
+MEMBERS = {"maker": MAKER.peer_id, "customer": CUSTOMER.peer_id}
+GENESIS = gb.Genesis("market maker", [TEA], members=MEMBERS, witnesses=MEMBERS.values())
 SIZE, LIMIT = 10, 40
 LIFETIME = timedelta(seconds=30)
 VALID_S = 5  # a value that could not be quoted for this long is too old

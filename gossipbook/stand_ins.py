@@ -6,6 +6,7 @@ from functools import cache
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Funds, Genesis, Market
+from gossipbook.genesis.network import WITNESS_TERMS
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.listing import ListMarket, given_arguments
@@ -51,8 +52,8 @@ def joined_by(
         markets = tuple([_with_keys(market, substitutes) for market in markets])
     if (members, chosen, markets) == (genesis.members, genesis.witnesses, genesis.markets):
         return genesis  # the original object carries the members' names
-    joined = replace(genesis, markets=markets, members=members, witnesses=chosen)
-    return joined.named_like(genesis)
+    joined = replace(genesis, markets=markets, members=members, witnesses=chosen, **WITNESS_TERMS)
+    return joined._with_witness_terms(genesis.quorum, genesis.checkpoint_every).named_like(genesis)
 
 
 def dependence_on_keys(genesis: Genesis, keys: Sequence[Keypair]) -> str | None:

@@ -65,7 +65,8 @@ class _Churn:
 
     async def run(self) -> None:
         settings = self._settings
-        genesis = gb.Genesis("churn", [gb.Market("TEA")], [gb.Keypair.generate().peer_id])
+        members = [gb.Keypair.generate().peer_id]
+        genesis = gb.Genesis("churn", [gb.Market("TEA")], members, witnesses=members)
         options = {"witnesses": settings["witnesses"], "seed": self._seed}
         if settings["autopilot"]:
             genesis = genesis.changed(quorum="majority")

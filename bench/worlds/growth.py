@@ -63,7 +63,9 @@ async def expiries(count: int, meter: Meter) -> dict[str, float]:
     """Orders expire one after another, while a program subscribes, polls, or does neither."""
     costs = {}
     for witnesses, reader in product((0, 1), ("subscriber", "polling", "no reader")):
-        genesis = gb.Genesis("quiet", [MARKET], members=[KEYS[0].peer_id])
+        genesis = gb.Genesis(
+            "quiet", [MARKET], members=[KEYS[0].peer_id], witnesses=[KEYS[0].peer_id]
+        )
         async with gb.open_peers(genesis, 1, witnesses=witnesses) as (peer,):
             await _submit(peer, _expiring_orders(count))
             await trio.sleep(4)
@@ -84,7 +86,9 @@ async def reads_after_expiries(count: int, meter: Meter) -> dict[str, float]:
     """
     costs = {}
     for witnesses in (0, 1):
-        genesis = gb.Genesis("quiet", [MARKET], members=[KEYS[0].peer_id])
+        genesis = gb.Genesis(
+            "quiet", [MARKET], members=[KEYS[0].peer_id], witnesses=[KEYS[0].peer_id]
+        )
         async with gb.open_peers(genesis, 1, witnesses=witnesses) as (peer,):
             lasting = [_order("sell", price) for price in (10, 10 + count)]
             receipts = await _submit(peer, [*lasting, *_expiring_orders(count)])
@@ -103,7 +107,8 @@ async def reads_in_stall(count: int, meter: Meter) -> dict[str, float]:
     """
     network = gb.MemoryNetwork()
     markets = [MARKET, gb.Market("RUM")]
-    genesis = gb.Genesis("stalled", markets, members=[key.peer_id for key in KEYS])
+    members = [key.peer_id for key in KEYS]
+    genesis = gb.Genesis("stalled", markets, members=members, witnesses=members)
     async with gb.open_peers(genesis, 2, witnesses=2, network=network) as (peer, other):
         crossing = [_order("buy", 5), _order("sell", 5)]
         await _submit(peer, crossing)

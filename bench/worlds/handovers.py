@@ -57,7 +57,9 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 
 def _market(seed: int, *, signed: int, resting: int) -> Cluster:
     founders = [gb.Keypair.generate().peer_id]
-    genesis = gb.Genesis("handovers", [gb.Market("TEA")], founders, quorum="majority")
+    genesis = gb.Genesis(
+        "handovers", [gb.Market("TEA")], founders, witnesses=founders, quorum="majority"
+    )
     cluster = Cluster(genesis, peers=WITNESSES + 1, witnesses=WITNESSES, seed=seed)
     cluster.run_for(1)
     for _ in range(2):  # the first one raises the protocol level

@@ -66,12 +66,9 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 async def _measure(settings: dict[str, Any], seed: int, folder: Path) -> Measures:
     names = [f"peer-{number}" for number in range(settings["peers"])]
     members = [keypair_of(name).peer_id for name in names]
-    genesis = gb.Genesis(
-        "bench history",
-        [MARKET],
-        witnesses=members if settings["witnesses"] else [],
-        checkpoint_every=settings["checkpoint_every"],
-    )
+    genesis = gb.Genesis("bench history", [MARKET])
+    if settings["witnesses"]:
+        genesis = genesis.changed(witnesses=members, checkpoint_every=settings["checkpoint_every"])
     async with open_processes(folder, genesis) as processes:
         peers = await gather([partial(processes.start, name) for name in names])
         addresses = await open_linked(peers)

@@ -21,7 +21,7 @@ from gossipbook.errors import UsageError
 from gossipbook.experiments.measures import is_range
 from gossipbook.experiments.python_values import FANOUT, MOST_RUNS, Converter, takes_function
 from gossipbook.experiments.worlds import module_of
-from gossipbook.experiments.worlds._settings import PARAMS, SWITCHES
+from gossipbook.experiments.worlds._settings import ALL_WITNESSES, PARAMS, SWITCHES
 from gossipbook.util.toml import read_table
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -359,6 +359,8 @@ def _checked(world: str, name: str, value: Any) -> Any:
         return float(value)
     if is_range(name) and type(value) in (int, float) and type(default) not in (int, float):
         return [value, value]
+    if name == "witnesses" and value == ALL_WITNESSES and "members" in known:
+        return value
     if default is not ... and type(value) is not type(default):
         raise ScenarioError(f"{name} = {value!r}; give a value such as {default!r}")
     return value

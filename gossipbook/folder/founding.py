@@ -1,12 +1,11 @@
 """Founding: creates the folder of a new market, whose founder is its only member and witness."""
 
-from functools import partial
-
 from gossipbook.errors import UsageError
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.watermark import mark_new
 from gossipbook.genesis import Genesis, Market
-from gossipbook.identity import Keypair
+from gossipbook.genesis.network import Quorum
+from gossipbook.identity import Keypair, PeerId
 from gossipbook.peer.opening import open_peer
 from gossipbook.util.disk import sync_folder, write_file
 from gossipbook.util.threads import in_thread
@@ -36,18 +35,20 @@ async def found(
 def _create_files(
     folder: MemberFolder, market: Market, name: str | None, autopilot: bool
 ) -> tuple[Genesis, Keypair]:
-    new_genesis = partial(Genesis, market.symbol, [market])
-    if autopilot:
-        new_genesis = partial(new_genesis, quorum="majority")
+    def new_genesis(founder: PeerId) -> Genesis:
+        members = {folder.member_name(name): founder}
+        quorum: Quorum = "majority" if autopilot else "two-thirds"
+        return Genesis(market.symbol, [market], members, witnesses=[founder], quorum=quorum)
+
     with folder.preparing(name):
         if not folder.key.exists():
-            new_genesis({folder.member_name(name): Keypair.generate().peer_id})  # only validates
+            new_genesis(Keypair.generate().peer_id)  # only validates
             folder.founding.touch()
         keypair = folder.load_or_create_key()
         if not folder.network.exists():
             if not folder.founding.exists():
                 raise UsageError(folder.describe_missing_network())
-            genesis = new_genesis({folder.member_name(name): keypair.peer_id})
+            genesis = new_genesis(keypair.peer_id)
             write_file(folder.network, genesis._file_text(), replace=True)
         return Genesis.load(folder.network).origin, keypair
 

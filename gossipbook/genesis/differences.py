@@ -17,7 +17,9 @@ _NETWORK_TERMS: Final = ("quorum", "checkpoint_every", "rules")
 
 def differences(held: Genesis, given: Genesis) -> str:
     """Return what ``held`` has instead of ``given``, as in "TEA has tick_size 1, not 0.01"."""
-    return _listed(_network_differences(held.origin, given.origin), "; ")
+    listed = _listed(_network_differences(held.origin, given.origin), "; ")
+    remedy = _remedy(held, given)
+    return listed if remedy is None else f"{listed}. {remedy}"
 
 
 def spelling(genesis: Genesis) -> str:
@@ -30,6 +32,22 @@ def spelling(genesis: Genesis) -> str:
     keys = describe_keys(origin.members, origin.witnesses)
     start = f", from {_start(origin)}" if origin.start else ""
     return f"{origin.name!r} of {_listed(markets, ', ')}, {keys}{start}"
+
+
+def _remedy(held: Genesis, given: Genesis) -> str | None:
+    """Return how to give ``held``, if the words that made it before 0.16 no longer do."""
+    if held._idle_terms():
+        return (
+            f"Only a network file can give {held._idle_terms()[0]} without witnesses: start "
+            "`gossipbook peer --key KEY --store STORE`, and type `network FILE`"
+        )
+    if given.witnesses or held.witnesses != given.members:
+        return None
+    keys = "members.values()" if given.names else "members"
+    return (
+        f"Members are witnesses only if you name them: add `witnesses={keys}` to the Genesis, or "
+        "list them all under `witnesses` in the TOML file"
+    )
 
 
 def _network_differences(held: Genesis, given: Genesis) -> Iterator[str]:

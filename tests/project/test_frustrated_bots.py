@@ -154,7 +154,7 @@ async def market_of(bot, *, funds=AMPLE, **terms):
     terms["funds"] = {testing.peer_key(0): AMPLE, testing.peer_key(1): funds}
     markets = [gb.Market(symbol, tick_size="0.05", **terms) for symbol in (bot.symbol, "JAM")]
     members = {"host": testing.peer_key(0), "bot": testing.peer_key(1)}
-    genesis = gb.Genesis("taught", markets, members)
+    genesis = gb.Genesis("taught", markets, members, witnesses=members.values())
     async with testing.open_cluster(genesis, 2, witnesses=1, link=LINK) as cluster:
         yield cluster.peers
 

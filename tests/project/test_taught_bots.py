@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from hypothesis import seed, settings
+from support.geneses import with_witness_terms
 from support.programs import ROOT
 from support.virtual_time import virtual_time
 
@@ -70,7 +71,7 @@ async def test_guide_records_each_fill_once_across_a_restart(catches_up_first, s
                 nursery.cancel_scope.cancel()
             return database.execute("SELECT side, quantity, price FROM fills").fetchall()
 
-    genesis = gb.Genesis("taught", GENESIS.markets, checkpoint_every=8)
+    genesis = with_witness_terms(gb.Genesis("taught", GENESIS.markets), checkpoint_every=8)
     async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         host, bot = cluster.peers
         await bot.place(gb.LimitOrder("KWH", "buy", price=40, quantity=10))
@@ -381,7 +382,7 @@ def market_maker():
 @case
 def contest():
     bot, market = printed("examples/contest/bot.py"), printed("examples/contest/host.py").KWH
-    genesis = gb.Genesis("taught", [market], MEMBERS)
+    genesis = gb.Genesis("taught", [market], MEMBERS, witnesses=MEMBERS.values())
 
     def within_funds(peers):
         position = peers[BOT].position("KWH")
@@ -439,7 +440,7 @@ def trade_that_waits_for_finality():
 def rounds_of_the_markets_guide():
     page = printed("docs/guides/markets.md", "def host_rounds", "def two_rounds", gb=gb, trio=trio)
     lobby = gb.Market("MUG-0", closes=gb.HALTED, max_open_orders=100)
-    genesis = gb.Genesis("taught", [lobby], MEMBERS)
+    genesis = gb.Genesis("taught", [lobby], MEMBERS, witnesses=MEMBERS.values())
 
     async def host(peer):
         funds = gb.Funds(quantity=2, cash=20)

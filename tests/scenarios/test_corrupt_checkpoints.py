@@ -6,12 +6,13 @@ from datetime import UTC, datetime
 
 import pytest
 from support.corruptions import DETECTED, ENCODED, INHERITED, REPLACED, Corruption
+from support.geneses import with_witness_terms
 from support.scenario import events_of, limit
 
 import gossipbook as gb
 from gossipbook.replica.checkpoint import Checkpoint
 
-GENESIS = gb.Genesis("corrupt", [gb.Market("ONE")], checkpoint_every=100)
+GENESIS = with_witness_terms(gb.Genesis("corrupt", [gb.Market("ONE")]), checkpoint_every=100)
 FAR_FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 import pytest
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 from support.levels import starting_at_level_1
 from support.scenario import limit
 from support.trio_peers import keypair
@@ -36,7 +37,7 @@ CAP = gb.ListMarket(CAPPED)
 def network(market=ONE, *, peers=4, witnesses=4, level=2, every=1_000):
     """Return a cluster with one seal."""
     with rules_of(level):
-        genesis = gb.Genesis("club", [market], checkpoint_every=every)
+        genesis = with_witness_terms(gb.Genesis("club", [market]), checkpoint_every=every)
         cluster = Cluster(genesis, peers=peers, witnesses=witnesses, seed=1)
         cluster.run_for(2)
         fill(cluster, 1)

@@ -17,7 +17,9 @@ from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.storage.sqlite.ledger_file import LedgerFile
 
 KEYPAIR = gb.Keypair.from_seed(bytes(32))
-GENESIS = gb.Genesis("market", [gb.Market("TEA")], members={"ann": KEYPAIR.peer_id})
+GENESIS = gb.Genesis(
+    "market", [gb.Market("TEA")], members={"ann": KEYPAIR.peer_id}, witnesses=[KEYPAIR.peer_id]
+)
 NAMES = (
     *("market.network", "me.key", "cursors", "story.html", "me.db", "me.db.next"),
     *(f"me.db.{suffix}" for suffix in ("members", "names", "ledger", "tape", "until-1")),

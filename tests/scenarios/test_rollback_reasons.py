@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from reference.authors import TestAuthor
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
@@ -21,7 +22,9 @@ def order(side: gb.Side, price: int = 8, **options) -> gb.LimitOrder:
 
 
 def network(checkpoint_every: int = 16_384) -> Cluster:
-    genesis = gb.Genesis("reasons", [gb.Market("TEA")], checkpoint_every=checkpoint_every)
+    genesis = with_witness_terms(
+        gb.Genesis("reasons", [gb.Market("TEA")]), checkpoint_every=checkpoint_every
+    )
     cluster = Cluster(genesis, peers=3, witnesses=1, watched=True)
     cluster.run_for(1)
     return cluster
@@ -90,7 +93,7 @@ def test_revision_is_the_reason() -> None:
 
 def test_removal_of_the_seller_is_the_reason() -> None:
     keys = [peer_key(index) for index in range(3)]
-    genesis = gb.Genesis("reasons", [gb.Market("TEA")], members=keys)
+    genesis = gb.Genesis("reasons", [gb.Market("TEA")], members=keys, witnesses=keys)
     cluster = Cluster(genesis, peers=3, witnesses=1, watched=True)
     cluster.run_for(1)
     trade_without_the_witness(cluster, order("sell"))

@@ -1,6 +1,7 @@
 """Names and key successions in simulated networks: every peer has them, and keeps them."""
 
 import pytest
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.trio_peers import keypair
 
@@ -13,7 +14,9 @@ GUEST = gb.Keypair.from_seed(b"g" * 32).peer_id
 
 
 def network(peers=5, witnesses=4, *, checkpoint_every=24, seed=0):
-    genesis = gb.Genesis("club", [gb.Market("TEA")], checkpoint_every=checkpoint_every)
+    genesis = with_witness_terms(
+        gb.Genesis("club", [gb.Market("TEA")]), checkpoint_every=checkpoint_every
+    )
     cluster = Cluster(genesis, peers=peers, witnesses=witnesses, seed=seed)
     cluster.run_for(2)
     return cluster

@@ -5,6 +5,7 @@ import logging
 import pytest
 import trio
 import trio.testing
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import events_of, limit
 
@@ -35,7 +36,7 @@ def seal(cluster, orders):
 
 def with_book(orders, *, peers=1, witnesses=1, every=512):
     """Return a cluster in which this many orders rest, and whose early history is pruned."""
-    genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=every)
+    genesis = with_witness_terms(gb.Genesis("lab", [gb.Market("ONE")]), checkpoint_every=every)
     cluster = Cluster(genesis, peers=peers, witnesses=witnesses, link=FAST)
     cluster.run_for(1)
     for _ in range(orders // len(OFFERS)):
@@ -196,7 +197,7 @@ def test_state_sync_completes_while_other_peers_trade_and_create_checkpoints(pee
 
 @pytest.mark.long
 def test_checkpoint_download_delays_pruning_by_at_most_32_checkpoints():
-    genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=16)
+    genesis = with_witness_terms(gb.Genesis("lab", [gb.Market("ONE")]), checkpoint_every=16)
     cluster = Cluster(genesis, peers=2, witnesses=1, link=FAST)
     cluster.run_for(1)
     server, kept = cluster.peers[0], []
@@ -216,7 +217,7 @@ def test_checkpoint_download_delays_pruning_by_at_most_32_checkpoints():
 
 def with_history(batches, batch, *, witnesses=1):
     """Return a cluster that has pruned nothing, with a seal for each batch."""
-    genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=1_000_000)
+    genesis = with_witness_terms(gb.Genesis("lab", [gb.Market("ONE")]), checkpoint_every=1_000_000)
     cluster = Cluster(genesis, peers=witnesses, witnesses=witnesses, link=FAST)
     cluster.run_for(1)
     for _ in range(batches):
@@ -281,7 +282,7 @@ def test_burst_of_orders_does_not_starve_pings():
 
 @pytest.mark.long
 def test_backfill_on_a_slow_high_latency_link_fetches_each_block_once():
-    genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=256)
+    genesis = with_witness_terms(gb.Genesis("lab", [gb.Market("ONE")]), checkpoint_every=256)
     cluster = Cluster(genesis, peers=1, witnesses=1, link=FAST)
     cluster.run_for(1)
     for _ in range(12):

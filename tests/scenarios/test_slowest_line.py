@@ -1,6 +1,7 @@
 """On a line of 4 kB/s, large transfers close no link, and nothing is fetched twice."""
 
 import pytest
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import events_of, limit
 
@@ -16,7 +17,7 @@ SINGLE = [limit()]
 
 
 def pair(witnesses):
-    genesis = gb.Genesis("lab", [gb.Market("ONE")], checkpoint_every=1_000_000)
+    genesis = with_witness_terms(gb.Genesis("lab", [gb.Market("ONE")]), checkpoint_every=1_000_000)
     cluster = Cluster(genesis, peers=2, witnesses=witnesses, seed=1)
     cluster.run_for(3)
     return cluster

@@ -13,7 +13,7 @@ pytestmark = [virtual_time, pytest.mark.long]
 
 KEYS = {name: keypair(number) for number, name in enumerate("abcd", 1)}
 MEMBERS = [key.peer_id for key in KEYS.values()]
-GENESIS = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, checkpoint_every=24)
+GENESIS = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, witnesses=MEMBERS, checkpoint_every=24)
 GUEST = keypair(9).peer_id
 
 

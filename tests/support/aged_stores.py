@@ -5,6 +5,7 @@ from contextlib import closing
 from pathlib import Path
 
 from reference.authors import START_MS, TestAuthor, at
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.book.payload import (
@@ -73,12 +74,8 @@ class AgedMarket:
             gb.Market("IDLE"),
         ]
         members = funds and [TestAuthor(number).author for number in (1, 2, 3)]
-        return gb.Genesis(
-            "aged",
-            markets,
-            members=members,
-            witnesses=[],
-            start=START_MS,
+        return with_witness_terms(
+            gb.Genesis("aged", markets, members=members, start=START_MS),
             checkpoint_every=checkpoint_every,
         )
 

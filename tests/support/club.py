@@ -10,7 +10,7 @@ from gossipbook import testing
 from gossipbook.overlay.status_flags import StatusFlag
 
 TEA = gb.Market("TEA")
-GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], quorum="majority")
+GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], witnesses=[key(1).peer_id], quorum="majority")
 ORDER = gb.LimitOrder("TEA", "buy", price=5, quantity=1)
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from support.geneses import with_witness_terms
+
 import gossipbook as gb
 
 TEA = gb.Market("TEA", tick_size="0.01")
 FINER_TEA = gb.Market("TEA", tick_size="0.001", lot_size="0.5")
-CO_OP = gb.Genesis("co-op", [TEA, gb.Market("JAM")], checkpoint_every=64)
+CO_OP = with_witness_terms(gb.Genesis("co-op", [TEA, gb.Market("JAM")]), checkpoint_every=64)
 
 FILLER = [gb.MarketOrder("JAM", "buy", quantity=1)] * CO_OP.checkpoint_every
 """Enough orders to trigger a checkpoint. They never trade."""

@@ -3,6 +3,8 @@
 from functools import partial
 from unittest.mock import patch
 
+from support.geneses import with_witness_terms
+
 import gossipbook as gb
 from gossipbook.framework.config import MAX_FRAME_BYTES
 from gossipbook.log.seal import STATE, Vote
@@ -17,7 +19,9 @@ class Market(gb.sim.Cluster):
     """Ann hands over to Bob, and he back to her. The old member leaves during his term."""
 
     def __init__(self, quorum="two-thirds"):
-        genesis = gb.Genesis("shop", [gb.Market("TEA")], checkpoint_every=8, quorum=quorum)
+        genesis = with_witness_terms(
+            gb.Genesis("shop", [gb.Market("TEA")]), quorum=quorum, checkpoint_every=8
+        )
         super().__init__(genesis, peers=5, witnesses=1)
         self.crash(GUEST)
         self.crash(LATE)

@@ -73,8 +73,9 @@ assert PROOF is not None
 
 # A network with witnesses, and its first seal: three entries. Alice buys and Bob sells, and Alice
 # approves a new witness.
+MEMBERS = [ALICE.author, BOB.author]
 SEALED = Genesis(
-    "sealed", [Market("AAA")], [ALICE.author, BOB.author], START_MS, checkpoint_every=1
+    "sealed", [Market("AAA")], MEMBERS, START_MS, witnesses=MEMBERS, checkpoint_every=1
 )
 WITNESSES = TestAuthor(1, SEALED), TestAuthor(2, SEALED)
 CHANGE = encode_change(Admit(TestAuthor(3).author, witness=True), SEALED)

@@ -28,7 +28,7 @@ def recovering_club(**options):
 @asynccontextmanager
 async def recovering_pair(store):
     members = [gb.Keypair.generate().peer_id for _ in range(2)]
-    genesis = gb.Genesis("club", [gb.Market(ORDER.market)], members)
+    genesis = gb.Genesis("club", [gb.Market(ORDER.market)], members, witnesses=members)
     async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         await cluster.peers[HOST].place(ORDER)
         await trio.sleep(2)

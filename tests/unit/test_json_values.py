@@ -33,7 +33,7 @@ BID_ID, OFFER_ID = f"TEA/{A}/0/0", f"TEA/{B}/2/1"
 PRICE, TWO, THREE = Decimal("9.50"), Decimal(2), Decimal(3)
 NOON, AT_NOON = datetime(2026, 1, 31, 12, tzinfo=UTC), "2026-01-31T12:00:00.000+00:00"
 TEA = gb.Market("TEA", tick_size="0.01")
-GENESIS = gb.Genesis("shop", [TEA], {"ann": ANN})
+GENESIS = gb.Genesis("shop", [TEA], {"ann": ANN}, witnesses=[ANN])
 
 TRADE = gb.Trade(OFFER, OFFER, BID, PRICE, TWO, "sell", "TEA", None, NOON, final=True)
 FILL = gb.Fill(BID, "buy", PRICE, TWO, PRICE, NOON)

@@ -45,7 +45,8 @@ async def test_real_peers_receive_the_funds_defined_in_the_genesis(name):
 def club(keys, *, named=True):
     """Return a genesis in which the three keys have one, two and three lots."""
     market = gb.Market("X", funds=dict(zip(keys, (ONE, TWO, THREE), strict=True)))
-    return gb.Genesis("club", [market], dict(zip("cab", keys, strict=True)) if named else keys)
+    members = dict(zip("cab", keys, strict=True)) if named else keys
+    return gb.Genesis("club", [market], members, witnesses=keys)
 
 
 async def simulated(genesis, count):

@@ -9,7 +9,8 @@ from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.terms import describe_markets
-from gossipbook.genesis import MAX_WITNESSES, time_at
+from gossipbook.genesis import time_at
+from gossipbook.genesis.differences import differences
 
 EXAMPLE = Path(__file__).with_name("example.toml")
 NO_WITNESSES = (
@@ -82,9 +83,9 @@ def describe_finality(network: gb.Genesis) -> list[str]:
     if not count:
         remedy = 'write witnesses = ["alice", "bob"] above the first table'
         if network.members is None:
-            remedy = "add a [members] table, or create the network with `gossipbook start`"
-        elif len(network.members) > MAX_WITNESSES:
-            remedy += f": the default, all members, applies only up to {MAX_WITNESSES} members"
+            remedy = (
+                "list some ids under `witnesses`, or create the network with `gossipbook start`"
+            )
         return [NO_WITNESSES, f"  If trades must become final, {remedy}."]
     if needed < count:
         return [f"{needed} of the {count} witnesses must be online for trades to become final."]
@@ -112,8 +113,9 @@ def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:
     if old == network:
         what = "with different member names"
     if not replace:
+        how = "" if old == network else f" ({differences(old, network)})"
         raise gb.UsageError(
-            f"{path} exists, {what}; choose another --output, or overwrite it with --replace"
+            f"{path} exists, {what}{how}; choose another --output, or overwrite it with --replace"
         )
     network.save(path, replace=True)
     return f"replaced {path}, {what}"

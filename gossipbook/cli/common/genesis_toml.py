@@ -13,10 +13,11 @@ from gossipbook.cli.common.market_toml import MARKET_KEYS, dotted_key, make_mark
 from gossipbook.cli.common.output import printable
 from gossipbook.genesis.amounts import shorten
 from gossipbook.genesis.member_names import composed, name_key, with_composed_names
+from gossipbook.genesis.network import WITNESS_TERMS, needs_witnesses
 from gossipbook.identity import is_valid_peer_id
 from gossipbook.util.toml import read_table
 
-OPTIONS = ("start", "members", "witnesses", "quorum", "checkpoint_every")
+OPTIONS = ("start", "members", "witnesses", *WITNESS_TERMS)
 
 
 def read_toml(path: str) -> gb.Genesis:
@@ -78,7 +79,9 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
                 'witnesses = ["alice", "bob"]'
             )
         witnesses = [named.get(composed(name)) or _key_of(name, named) for name in witnesses]
-    given = {key: table[key] for key in ("quorum", "checkpoint_every") if key in table}
+    given = {key: table[key] for key in WITNESS_TERMS if key in table}
+    if given and not witnesses:  # also with the default value, which `Genesis` takes for omitted
+        raise needs_witnesses(min(given))
     markets = [make_market(market, named) for market in markets]
     return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
 

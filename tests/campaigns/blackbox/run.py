@@ -46,6 +46,7 @@ from campaigns.blackbox.trader import Trader
 from campaigns.blackbox.wakings import checking_wakings
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
+from support.geneses import with_witness_terms
 from support.levels import starting_at_level_1
 from support.tiny_windows import with_tiny_windows
 
@@ -174,8 +175,8 @@ class Case(NamedTuple):
 
 def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
     members = None if is_open else [PLACEHOLDER_MEMBER]
-    return gb.Genesis(
-        "black box", markets, members, witnesses=[], checkpoint_every=checkpoint_every
+    return with_witness_terms(
+        gb.Genesis("black box", markets, members), checkpoint_every=checkpoint_every
     )
 
 

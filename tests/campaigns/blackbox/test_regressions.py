@@ -7,6 +7,7 @@ import trio
 from campaigns.blackbox.history import History
 from campaigns.blackbox.own_writes import check_order_is_read
 from campaigns.blackbox.readers import read_page
+from support.geneses import with_witness_terms
 from support.scenario import GENESIS, limit
 from support.virtual_time import virtual_time
 
@@ -16,7 +17,7 @@ from gossipbook.sim import filler
 
 pytestmark = virtual_time
 
-SMALL = GENESIS.changed(checkpoint_every=8)
+SMALL = with_witness_terms(GENESIS, checkpoint_every=8)
 
 
 async def prune(peer, genesis=SMALL):

@@ -21,6 +21,7 @@ from campaigns.e2e.folder_market import FolderMarket
 from campaigns.e2e.history import History, Violation
 from campaigns.e2e.machines import TODAY, Answer, Machine
 from campaigns.e2e.proxy import FaultProxy
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed, check_stores
@@ -331,11 +332,10 @@ async def _start_founders(club: Club, software: Path, checkpoint_every: int) -> 
     members = {
         machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
     }
-    witnesses = None if club.has_witnesses else []
+    witnesses = members.values() if club.has_witnesses else []
     markets = [gb.Market(symbol) for symbol in MARKETS]
-    genesis = gb.Genesis(
-        "club", markets, members, witnesses=witnesses, checkpoint_every=checkpoint_every
-    )
+    genesis = gb.Genesis("club", markets, members, witnesses=witnesses)
+    genesis = with_witness_terms(genesis, checkpoint_every=checkpoint_every)
     for machine in club.machines:
         genesis.save(machine.network)
     first, *others = club.machines

@@ -28,7 +28,8 @@ class Lan:
         self._switch.run("ip link add bridge0 up type bridge mcast_snooping 0")
         self.machines = {number: self._machine(number) for number in NUMBERS}
         self.keys = {n: gb.Keypair.load_or_create(folder / f"{n}.key").peer_id for n in NUMBERS}
-        gb.Genesis("zones", [gb.Market("TEA")], [*self.keys.values()]).save(folder / "network")
+        members = [*self.keys.values()]
+        gb.Genesis("zones", [gb.Market("TEA")], members, witnesses=members).save(folder / "network")
 
     def _machine(self, number):
         machine = Namespace(self._stack)

@@ -23,7 +23,9 @@ class Friends:
             name: gb.Keypair.load_or_create(folder / f"{name}.key").peer_id
             for name in self.machines
         }
-        gb.Genesis("friends", [gb.Market("TEA")], self.keys).save(folder / "friends.network")
+        gb.Genesis("friends", [gb.Market("TEA")], self.keys, witnesses=self.keys.values()).save(
+            folder / "friends.network"
+        )
 
     def start(self, name):
         peer = self.peers[name] = PeerProcess(

@@ -129,7 +129,9 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
     ann = club.running["ann"] = Member("ann", club.directory)
     ann.key.parent.mkdir()
     members = {"ann": gb.Keypair.load_or_create(ann.key).peer_id}
-    gb.Genesis("club", [gb.Market("TEA")], members, checkpoint_every=8).save(ann.network)
+    gb.Genesis(
+        "club", [gb.Market("TEA")], members, witnesses=members.values(), checkpoint_every=8
+    ).save(ann.network)
     ann.start("--listen", "127.0.0.1:0", "--alone")
     invitation = ann.ask("invite 2")["invitation"]
     club.run("bob", "join", invitation)

@@ -167,8 +167,12 @@ def _geneses() -> Iterator[bytes]:
     yield genesis.encode()
     end = gb.Continued((bytes(32), bytes(32)), 8, 7, bytes(32), bytes(32), 3, bytes(32))
     yield genesis.changed(continues=end).encode()
-    yield gb.Genesis("terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER]).encode()
-    yield gb.Genesis("caps", [CAPPED, gb.Market("X", max_open_orders=2**32 - 1)], [OWNER]).encode()
+    yield gb.Genesis(
+        "terms", [FUNDED, gb.Market("X", closes=gb.HALTED)], [OWNER], witnesses=[OWNER]
+    ).encode()
+    yield gb.Genesis(
+        "caps", [CAPPED, gb.Market("X", max_open_orders=2**32 - 1)], [OWNER], witnesses=[OWNER]
+    ).encode()
 
 
 def _statements() -> Iterator[bytes]:

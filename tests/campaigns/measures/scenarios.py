@@ -86,7 +86,7 @@ def draw_scenario(random: Random, *, may_have_witnesses: bool = True) -> dict:
         drawn |= {"push": random.choice(GOSSIPERS)} | random.choice([{}, {"repair": False}])
     elif may_have_witnesses and random.random() < 0.5:
         witnesses = {"witnesses": min(drawn["peers"], random.choice([1, 4]))}
-        drawn |= random.choice([witnesses, witnesses, {"members": True}])
+        drawn |= random.choice([witnesses, witnesses, {"members": True, "witnesses": "all"}])
     if random.random() < 0.15:
         return drawn | {"follow": random.randint(1, 4)}
     return drawn | _load(drawn, random)

@@ -6,6 +6,7 @@ import pytest
 from campaigns.simulated.schedules import play_and_check, play_drawn
 from hypothesis import strategies as st
 from oracles.judge import judge, watch
+from support.geneses import with_witness_terms
 from support.scenario import GENESIS as USUAL
 from support.scenario import limit
 
@@ -13,7 +14,7 @@ from gossipbook import testing
 from gossipbook.sim.adversaries import LyingWitness
 from gossipbook.sim.strategies import ScheduleRun, fault_schedules
 
-GENESIS = USUAL.changed(checkpoint_every=64)
+GENESIS = with_witness_terms(USUAL, checkpoint_every=64)
 PUBLIC = st.sampled_from([(0,), (4,), (0, 4), (2, 3)])
 """A strategy for the indexes of the publicly reachable peers. There are five peers, and the first
 four are witnesses.

@@ -12,6 +12,7 @@ from dataclasses import replace
 import pytest
 from campaigns.simulated.schedules import count_fault_effects, play_and_check, play_drawn
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import trade
 
@@ -21,8 +22,10 @@ from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import SealsAgree
 from gossipbook.sim.strategies import RunFor, Schedule, make_genesis
 
-GENESIS = Genesis("checkpoints", make_genesis(2).markets, checkpoint_every=6)
-CLUB = Genesis("club", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=25)
+GENESIS = with_witness_terms(Genesis("checkpoints", make_genesis(2).markets), checkpoint_every=6)
+CLUB = with_witness_terms(
+    Genesis("club", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=25
+)
 SHARDS = 5
 SCHEDULES_PER_SHARD = 8
 

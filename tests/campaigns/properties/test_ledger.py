@@ -13,6 +13,7 @@ from unittest.mock import ANY
 import pytest
 from campaigns.simulated.ledger import play_ledger_scenario
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 from support.late_activation import RollingUpgrade
 from support.scenario import limit
 
@@ -49,7 +50,7 @@ def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None
 
 
 def test_history_is_not_pruned_while_the_ledger_cannot_be_written() -> None:
-    genesis = gb.Genesis("alone", [gb.Market("ONE")], checkpoint_every=4)
+    genesis = with_witness_terms(gb.Genesis("alone", [gb.Market("ONE")]), checkpoint_every=4)
     cluster = RollingUpgrade(genesis, peers=1, witnesses=1)
     cluster.failing_ledgers.add(0)
     for price in range(1, 9):

@@ -9,6 +9,7 @@ from datetime import timedelta
 
 import pytest
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 
 import gossipbook as gb
@@ -53,7 +54,7 @@ class Scenario:
         self.random = SeededRandom(seed)
         witnesses = PROGRAMS if sealed else 0
         every = self.random.choice((8, 16_384))
-        genesis = gb.Genesis("repeated calls", [TEA], checkpoint_every=every)
+        genesis = with_witness_terms(gb.Genesis("repeated calls", [TEA]), checkpoint_every=every)
         self.cluster = Cluster(genesis, peers=PROGRAMS, seed=seed, witnesses=witnesses)
         self.programs = [Program(index) for index in range(PROGRAMS)]
         self.tally: Counter[str] = Counter()

@@ -14,6 +14,7 @@ from oracles.exemptions import (
     UNCONVERGED,
 )
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 
 import gossipbook as gb
@@ -42,7 +43,7 @@ class Scenario:
     def __init__(self, seed: int) -> None:
         self.random = SeededRandom(seed)
         markets = [gb.Market("ONE"), gb.Market("TWO", self_trade="cancel-both")]
-        genesis = gb.Genesis("reused ids", markets, checkpoint_every=6)
+        genesis = with_witness_terms(gb.Genesis("reused ids", markets), checkpoint_every=6)
         self.cluster = Cluster(genesis, peers=2, seed=seed, witnesses=1)
         self.cluster.run_until_converged()
         self.bot = self.cluster.peers[BOT]

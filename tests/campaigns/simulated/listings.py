@@ -10,6 +10,7 @@ from decimal import Decimal
 
 from campaigns.simulated.witnesses import FaultScenario
 from oracles.judge import judge
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.sim import Cluster, SimulatedPeer
@@ -39,8 +40,8 @@ class ListingScenario(FaultScenario):
         random = self.random
         witnesses = random.choice([1, 3, 4, 4])
         link = gb.sim.Link(latency=(0.005, 0.05), loss=random.choice([0, 0, 0.1, 0.3]))
-        genesis = gb.Genesis(
-            "listing", [gb.Market("ONE")], checkpoint_every=random.choice([5, 500])
+        genesis = with_witness_terms(
+            gb.Genesis("listing", [gb.Market("ONE")]), checkpoint_every=random.choice([5, 500])
         )
         self.cluster = Cluster(
             genesis, peers=witnesses + 1, seed=seed, witnesses=witnesses, link=link

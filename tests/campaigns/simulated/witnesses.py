@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from oracles.judge import judge, watch
 from oracles.stores import VotesAgree
+from support.geneses import with_witness_terms
 from support.scenario import cluster_of, limit
 
 import gossipbook as gb
@@ -231,12 +232,10 @@ class ChangingScenario(WitnessScenario):
     ) -> gb.sim.Cluster:
         keys = [gb.Keypair.from_seed(bytes([seed % 251, index]) * 16) for index in range(40)]
         self.is_closed = self.random.below(2) == 0
-        genesis = gb.Genesis(
-            "changing",
-            [gb.Market("ONE"), gb.Market("TWO")],
-            members=[key.peer_id for key in keys[:peers]] if self.is_closed else None,
-            checkpoint_every=self.random.choice([4, 15, 60]),
-        )
+        members = [key.peer_id for key in keys[:peers]] if self.is_closed else None
+        markets = [gb.Market("ONE"), gb.Market("TWO")]
+        genesis = gb.Genesis("changing", markets, members, witnesses=members)
+        genesis = with_witness_terms(genesis, checkpoint_every=self.random.choice([4, 15, 60]))
         cluster = self.CLUSTER(
             genesis, peers=peers, seed=seed, witnesses=witnesses, link=link, keypairs=keys
         )

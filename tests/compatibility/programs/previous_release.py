@@ -21,7 +21,36 @@ class Step(NamedTuple):
     """The words of the changelog's newest section that ask for this edit."""
 
 
-STEPS: list[Step] = []
+NAME_WITNESSES = "add `witnesses=members`"
+
+STEPS: list[Step] = [
+    Step(
+        "docs/final_trades.md",
+        "members=members)",
+        "members=members, witnesses=members.values())",
+        NAME_WITNESSES,
+    ),
+    Step(
+        "examples/beside_asyncio.py",
+        "BOB.peer_id},",
+        "BOB.peer_id}, witnesses=[ALICE.peer_id, BOB.peer_id],",
+        NAME_WITNESSES,
+    ),
+    Step(
+        "examples/market_maker.py",
+        "CUSTOMER.peer_id}",
+        "CUSTOMER.peer_id}, witnesses=[MAKER.peer_id, CUSTOMER.peer_id]",
+        NAME_WITNESSES,
+    ),
+    Step("examples/fastapi_app.py", "_id})", "_id}, witnesses=[key.peer_id])", NAME_WITNESSES),
+    Step("examples/notebook.ipynb", "_id})", "_id}, witnesses=[keypair.peer_id])", NAME_WITNESSES),
+    Step(
+        "tests/project/test_taught_bots.py",
+        "checkpoint_every=8",
+        "checkpoint_every=8, witnesses=[testing.peer_key(0)]",
+        "name a stand-in",
+    ),
+]
 
 MOVED: dict[str, str] = {}
 """Replacements in the release's tests, for the internal names and test helpers that have moved

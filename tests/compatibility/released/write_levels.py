@@ -30,10 +30,12 @@ from compatibility.released.write_ledgers import PENDING_MARKET
 import gossipbook as gb
 
 CAPPED = gb.Market("CAPPED", max_open_orders=2)
+MEMBERS = {name: IDS[name] for name in ("alice", "bob", "carol")}
 GUILD = gb.Genesis(
     "guild",
     [*MARKETS, CAPPED],
-    {name: IDS[name] for name in ("alice", "bob", "carol")},
+    MEMBERS,
+    witnesses=MEMBERS.values(),
     checkpoint_every=12,
 )
 WITHDRAWN_MARKET = gb.Market("WITHDRAWN")

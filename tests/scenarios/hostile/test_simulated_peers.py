@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 from oracles.judge import judge
 from reference.authors import TestAuthor
+from support.geneses import with_witness_terms
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
@@ -302,7 +303,7 @@ def test_second_upgrade_seal_is_never_finalized() -> None:
 
 @pytest.mark.long
 def test_forged_ledger_blocks_are_rejected_and_do_not_stall_backfill() -> None:
-    genesis = gb.Genesis("blocks", [gb.Market("ONE")], checkpoint_every=3)
+    genesis = with_witness_terms(gb.Genesis("blocks", [gb.Market("ONE")]), checkpoint_every=3)
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1)
     cluster.run_for(0.5)
     for price in range(1, 13):

@@ -4,6 +4,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 import pytest
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.trio_peers import keypair
 
@@ -31,7 +32,9 @@ CHANGES = [
 
 
 def cluster_of(witnesses, *, every=1_000, seed=1):
-    genesis = gb.Genesis("club", [gb.Market("TEA"), gb.Market("ONE")], checkpoint_every=every)
+    genesis = with_witness_terms(
+        gb.Genesis("club", [gb.Market("TEA"), gb.Market("ONE")]), checkpoint_every=every
+    )
     cluster = Cluster(genesis, peers=witnesses, witnesses=witnesses, seed=seed)
     cluster.run_for(1)
     trade(cluster)

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
@@ -24,7 +25,7 @@ REOPEN = gb.ListMarket(gb.Market("TEA"), clear="closes")
 def cluster_of(witnesses, *, every=1_000, seed=1, loss=0):
     """Return a network of witnesses and one more member, after its first seal."""
     markets = [gb.Market("TEA", funds=dict.fromkeys(KEYS, START)), gb.Market("ONE")]
-    genesis = gb.Genesis("class", markets, checkpoint_every=every)
+    genesis = with_witness_terms(gb.Genesis("class", markets), checkpoint_every=every)
     link = gb.sim.Link(latency=(0.01, 0.04), loss=loss)
     cluster = Cluster(genesis, peers=witnesses + 1, witnesses=witnesses, seed=seed, link=link)
     cluster.peers[-1].place(limit())

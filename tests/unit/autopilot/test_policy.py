@@ -15,7 +15,7 @@ from gossipbook.replica.approval_payload import Withdrawal, encode_change
 
 KEYS = A, B, C, D, E, F, G, H = tuple(sorted(key(number).peer_id for number in range(8)))
 GUEST = key(9).peer_id
-GENESIS = gb.Genesis("club", [gb.Market("TEA")], KEYS)
+GENESIS = gb.Genesis("club", [gb.Market("TEA")], KEYS, witnesses=KEYS)
 SEATS = {"+": Seat.STAYS, "-": Seat.STOPS, "?": Seat.SILENT, "x": Seat.ABSENT}
 
 

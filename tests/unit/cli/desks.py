@@ -21,7 +21,7 @@ MARKETS = [
     gb.Market("eth-usd", self_trade="cancel-resting"),
 ]
 MEMBERS = {"alice": ALICE.peer_id, "bob": BOB.peer_id, "carol": CAROL.peer_id}
-GENESIS = gb.Genesis("prompt", MARKETS, members=MEMBERS)
+GENESIS = gb.Genesis("prompt", MARKETS, members=MEMBERS, witnesses=MEMBERS.values())
 FAST_LINK = gb.Link(latency=(0.001, 0.001))
 
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from reference.authors import TestAuthor, at, buy, sell
+from support.geneses import with_witness_terms
 from support.levels import approving_at_level_0, delay_activation
 from support.repetition import repeated
 from support.scenario import limit
@@ -31,7 +32,9 @@ from gossipbook.sim.checkers import SealsAgree, check_all
 from gossipbook.sync import totals_download
 from gossipbook.sync.totals_download import GetSums, SumsPart
 
-GENESIS = gb.Genesis("late", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=24)
+GENESIS = with_witness_terms(
+    gb.Genesis("late", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=24
+)
 FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * GENESIS.checkpoint_every
 NEW, FINER = gb.Market("NEW"), gb.Market("ONE", tick_size="0.5")
 MEMBER = 4

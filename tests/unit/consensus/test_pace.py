@@ -14,7 +14,8 @@ LAN = gb.Link((0.0005, 0.0005))
 
 def members(count=4, **options):
     keys = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(count)]
-    genesis = gb.Genesis("pace", GENESIS.markets, [key.peer_id for key in keys])
+    members = [key.peer_id for key in keys]
+    genesis = gb.Genesis("pace", GENESIS.markets, members, witnesses=members)
     cluster = gb.sim.Cluster(genesis, peers=count, keypairs=keys, **options)
     cluster.run_for(4)
     return cluster

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from reference.authors import START_MS, TestAuthor, at, buy, sell
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.continuation.migration import continue_store, follow, replica_of
@@ -54,12 +55,8 @@ def test_state_is_the_same_before_and_after(steps, funds, closes_s, has_fork, ch
     closes = closes_s and time_at(START_MS + 1_000 * closes_s)
     markets = [gb.Market("TEA", funds=funds), gb.Market("JAM", closes=closes)]
     members = funds and [TestAuthor(number).author for number in range(3)]
-    genesis = gb.Genesis(
-        "shop",
-        markets,
-        members=members,
-        witnesses=[],
-        start=START_MS,
+    genesis = with_witness_terms(
+        gb.Genesis("shop", markets, members=members, start=START_MS),
         checkpoint_every=checkpoint_every,
     )
     cluster = Cluster(genesis, peers=3, witnesses=0, seed=1)

@@ -4,6 +4,7 @@ from dataclasses import fields
 from datetime import UTC, datetime
 
 import pytest
+from support.geneses import with_witness_terms
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -16,6 +17,10 @@ NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
 def network(*markets, name="exchange", **terms):
     listed = [gb.Market(each) if isinstance(each, str) else each for each in markets or ["TEA"]]
     return gb.Genesis(name, listed, **terms)
+
+
+def witnessed(**terms):
+    return network(witnesses=[ANN], **terms)
 
 
 def tea(**terms):
@@ -43,13 +48,29 @@ def tea(**terms):
         (network(witnesses=[ANN]), network(witnesses=[BOB]), "its witnesses have other keys"),
         (network(), network(witnesses=[ANN]), "it has 0 witnesses, not 1"),
         (network(), network(start=NOON), "its start is unset, not 2030-01-01T12:00:00+00:00"),
-        (network(), network(quorum="majority"), "its quorum is two-thirds, not majority"),
-        (network(), network(checkpoint_every=5), "its checkpoint_every is 16384, not 5"),
+        (witnessed(), witnessed(quorum="majority"), "its quorum is two-thirds, not majority"),
+        (witnessed(), witnessed(checkpoint_every=5), "its checkpoint_every is 16384, not 5"),
     ],
 )
 def test_difference_is_named(held, given, text):
     assert held.network_id != given.network_id
     assert differences(held, given) == text
+
+
+@pytest.mark.parametrize(
+    ("members", "argument"), [([ANN, BOB], "members"), ({"a": ANN, "b": BOB}, "members.values()")]
+)
+def test_members_that_were_witnesses_get_the_argument_to_add(members, argument):
+    text = differences(network(members=members, witnesses=[ANN, BOB]), network(members=members))
+    assert text.startswith("it has 2 witnesses, not 0. ")
+    assert f"add `witnesses={argument}`" in text
+    some = network(members=members, witnesses=[ANN])
+    assert differences(some, network(members=members)) == "it has 1 witness, not 0"
+
+
+def test_stored_term_without_witnesses_asks_for_the_network_file():
+    held = with_witness_terms(network(), quorum="majority")
+    assert "not two-thirds. Only a network file can give quorum" in differences(held, network())
 
 
 def test_no_field_of_the_network_id_is_forgotten():

@@ -16,9 +16,10 @@ from gossipbook.genesis.file import checksum
 ALICE, BOB = (gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 MARKETS = [gb.Market("ONE"), gb.Market("TWO")]
 OPEN = gb.Genesis("demo", [gb.Market("BTC-USD", tick_size="0.01")], start=5)
-CLOSED = gb.Genesis("club", MARKETS, members=[ALICE, BOB])
+CLOSED = gb.Genesis("club", MARKETS, members=[ALICE, BOB], witnesses=[ALICE, BOB])
 WATCHED = gb.Genesis("club", MARKETS, witnesses=[BOB], quorum="majority")
-NAMED = gb.Genesis("club", MARKETS, members={"bob-2": BOB, "alice": ALICE})
+MEMBERS = {"bob-2": BOB, "alice": ALICE}
+NAMED = gb.Genesis("club", MARKETS, members=MEMBERS, witnesses=MEMBERS.values())
 
 
 @pytest.fixture
@@ -44,7 +45,9 @@ def test_network_file_round_trips(genesis: gb.Genesis, path: Path) -> None:
 
 def test_members_without_names_round_trip(path: Path) -> None:
     """A member has no name if, for example, it was admitted after the network began."""
-    only_alice = CLOSED.named_like(gb.Genesis("club", MARKETS, members={"alice": ALICE}))
+    only_alice = CLOSED.named_like(
+        gb.Genesis("club", MARKETS, members={"alice": ALICE}, witnesses=[ALICE])
+    )
     only_alice.save(path)
     loaded = gb.Genesis.load(path)
     assert (loaded, loaded.names) == (CLOSED, {ALICE: "alice"})
@@ -98,7 +101,8 @@ MAIL_PROGRAMS: dict[str, Callable[[str], str]] = {
 @pytest.mark.parametrize("program", MAIL_PROGRAMS)
 def test_network_file_survives_mail(path: Path, program: str) -> None:
     revision = gb.Market("end", funds={BOB: gb.Funds(5, 500)}, closes=gb.HALTED)
-    sent = gb.Genesis("member  id =41", MARKETS, {"genesis": ALICE, "José-Luis": BOB})
+    members = {"genesis": ALICE, "José-Luis": BOB}
+    sent = gb.Genesis("member  id =41", MARKETS, members, witnesses=members.values())
     sent = sent.with_revisions([revision])
     sent.save(path)
     text = MAIL_PROGRAMS[program](path.read_text("utf-8"))
@@ -199,6 +203,6 @@ def test_save_overwrites_only_with_replace(path: Path, text: str) -> None:
 
 def test_network_with_maximum_markets_round_trips(path: Path) -> None:
     markets = [gb.Market(f"MARKET-{number:04}-{'X' * 18}", "0.000001") for number in range(1024)]
-    genesis = gb.Genesis("large", markets, members=[ALICE])
+    genesis = gb.Genesis("large", markets, members=[ALICE], witnesses=[ALICE])
     genesis.save(path)
     assert gb.Genesis.load(path) == genesis

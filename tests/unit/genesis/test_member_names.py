@@ -34,7 +34,8 @@ names = (
 
 
 def club(members):
-    return gb.Genesis("club", MARKETS, members)
+    keys = members.values() if isinstance(members, dict) else members
+    return gb.Genesis("club", MARKETS, members, witnesses=keys)
 
 
 @pytest.mark.parametrize(
@@ -129,5 +130,5 @@ def test_ascii_names_may_differ_only_in_case(tmp_path):
 
 
 def test_name_of_the_network_is_not_read_as_a_member(tmp_path):
-    gb.Genesis("member ab", MARKETS, {"José": A}).save(tmp_path / "club.network")
+    gb.Genesis("member ab", MARKETS, {"José": A}, witnesses=[A]).save(tmp_path / "club.network")
     assert gb.Genesis.load(tmp_path / "club.network").names == {A: "José"}

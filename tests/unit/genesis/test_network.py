@@ -9,6 +9,7 @@ import pytest
 from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.geneses import with_witness_terms
 from support.repetition import each
 
 from gossipbook.encoding import decode
@@ -207,6 +208,7 @@ def test_market_accepts_boundary_symbols_and_sizes() -> None:
                 [Market("BTC-USD", "0.010", "1E2", "cancel-both"), Market("A")],
                 members=[KEYS[1], KEYS[0], KEYS[1]],
                 start=1_000,
+                witnesses=KEYS[:2],
                 checkpoint_every=300,
             ),
             [
@@ -301,12 +303,34 @@ def test_invalid_genesis_is_rejected_with_reason(field, reason, value) -> None:
         Genesis(**{"name": "demo", "markets": [BTC], field: value})
 
 
-def test_all_members_are_witnesses_by_default_if_at_most_31() -> None:
+@pytest.mark.parametrize("members", [None, KEYS[:1], KEYS, {"alice": KEYS[0]}])
+def test_network_has_no_witnesses_unless_they_are_named(members) -> None:
+    genesis = Genesis("demo", [BTC], members)
+    assert genesis.witnesses == ()
+    assert genesis == Genesis("demo", [BTC], members, witnesses=[])
+
+
+@pytest.mark.parametrize("members", [None, KEYS])
+@pytest.mark.parametrize(("term", "value"), [("quorum", "majority"), ("checkpoint_every", 5)])
+def test_term_that_needs_witnesses_is_refused_without_them(members, term, value) -> None:
+    refusal = f"{term} needs witnesses.*; add `witnesses`, or remove {term}"
+    with pytest.raises(InvalidGenesis, match=refusal):
+        Genesis("demo", [BTC], members, **{term: value})
+    witnessed = Genesis("demo", [BTC], members, witnesses=KEYS[:1], **{term: value})
+    with pytest.raises(InvalidGenesis, match=refusal):
+        witnessed.changed(witnesses=[])
+
+
+def test_stored_genesis_keeps_terms_without_witnesses_and_its_id() -> None:
+    data = cbor2.dumps([3, b"demo", 0, [[b"BTC-USD", b"0.01", b"0.0001", 0]], [], [], 1, 300])
+    genesis = Genesis.decode(data)
+    assert (genesis.witnesses, genesis.quorum, genesis.checkpoint_every) == ((), "majority", 300)
+    assert genesis.network_id == blake3(b"\x14gossipbook/1 network" + data).digest()
+
+
+def test_at_most_31_witnesses_can_be_named() -> None:
     many = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(32)]
-    assert Genesis("demo", [BTC], members=many[:31]).witnesses == tuple(sorted(many[:31]))
-    assert Genesis("demo", [BTC], members=many).witnesses == ()
-    assert Genesis("demo", [BTC]).witnesses == ()
-    assert Genesis("demo", [BTC], members=KEYS, witnesses=[]).witnesses == ()
+    assert Genesis("demo", [BTC], many, witnesses=many[:31]).witnesses == tuple(sorted(many[:31]))
     with pytest.raises(InvalidGenesis, match="32 witnesses; name up to 31"):
         Genesis("demo", [BTC], members=many, witnesses=many)
 
@@ -322,13 +346,18 @@ def test_explicit_witnesses_are_validated_sorted_and_deduplicated() -> None:
 
 def test_checkpoint_interval_accepts_boundary_values() -> None:
     for count in (1, MOST):
-        genesis = Genesis("demo", [BTC], members=KEYS, checkpoint_every=count)
+        genesis = Genesis("demo", [BTC], witnesses=KEYS, checkpoint_every=count)
         assert Genesis.decode(genesis.encode()).checkpoint_every == count
     assert Genesis("demo", [BTC]).checkpoint_every == 16_384
 
 
+def stored_genesis(name, markets, members, start, **terms):
+    """Return a genesis as an old store may have it, with its terms even without witnesses."""
+    return with_witness_terms(Genesis(name, markets, members, start, witnesses=members), **terms)
+
+
 genesis_values = st.builds(
-    Genesis,
+    stored_genesis,
     st.text(st.characters(min_codepoint=32, max_codepoint=0x2FFF), min_size=1, max_size=64).filter(
         lambda name: not any(0x7F <= ord(letter) < 0xA0 for letter in name)
     ),
@@ -392,7 +421,7 @@ def test_continuation_genesis_keeps_its_predecessors_when_decoded() -> None:
 def test_members_keep_their_names_when_other_fields_change() -> None:
     genesis = Genesis("demo", [Market("X")], {"alice": ALICE, "bob": BOB})
     assert genesis.changed(name="other").names == genesis.names
-    assert genesis.changed(members=[ALICE], witnesses=None).names == {ALICE: "alice"}
+    assert genesis.changed(members=[ALICE]).names == {ALICE: "alice"}
     assert Genesis("demo", [Market("X")], [ALICE]).named_like(genesis).names == {ALICE: "alice"}
 
 

@@ -188,7 +188,7 @@ def test_repr_evaluates_to_the_market() -> None:
 def test_amendment_keeps_the_funds_and_hours_that_it_omits(
     listing: gb.ListMarket, changes: dict[str, Any]
 ) -> None:
-    genesis = gb.Genesis("club", [FULL], [ALICE, BOB])
+    genesis = gb.Genesis("club", [FULL], [ALICE, BOB], witnesses=[ALICE, BOB])
     for given in (listing, pickle.loads(pickle.dumps(listing))):
         assert given.applied_to(genesis) == replace(FULL, **changes)
 
@@ -264,7 +264,8 @@ def test_open_network_allows_only_per_key_funds() -> None:
 @pytest.mark.parametrize("first", [PLAIN, FULL])
 def test_network_file_preserves_funds_and_hours(first: Market, tmp_path: Path) -> None:
     later = FULL, Market("Y", closes=gb.HALTED), Market("Z", funds={ALICE: Funds(7)}), PLAIN
-    genesis = gb.Genesis("club", [first], {"alice": ALICE, "bob": BOB}).with_revisions(later)
+    members = {"alice": ALICE, "bob": BOB}
+    genesis = gb.Genesis("club", [first], members, witnesses=members.values()).with_revisions(later)
     genesis.save(tmp_path / "file")
     lines = (tmp_path / "file").read_text().splitlines()
     assert lines[0] == "gossipbook network 4"
@@ -290,7 +291,7 @@ def test_network_file_preserves_funds_and_hours(first: Market, tmp_path: Path) -
 )  # fmt: skip
 def test_network_file_with_invalid_funds_or_hours_is_refused(line: str, tmp_path: Path) -> None:
     path = tmp_path / "file"
-    gb.Genesis("club", [PLAIN], [ALICE]).with_revisions([Market("Y")]).save(path)
+    gb.Genesis("club", [PLAIN], [ALICE], witnesses=[ALICE]).with_revisions([Market("Y")]).save(path)
     lines = path.read_text().splitlines()[:-1]
     lines.insert(lines.index("genesis"), f"# {line}")
     path.write_text("\n".join([*lines, f"end {checksum(lines)}"]))
@@ -301,7 +302,7 @@ def test_network_file_with_invalid_funds_or_hours_is_refused(line: str, tmp_path
 def test_genesis_size_limit_ignores_later_market_revisions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    origin = gb.Genesis("club", [PLAIN], {"alice": ALICE})
+    origin = gb.Genesis("club", [PLAIN], {"alice": ALICE}, witnesses=[ALICE])
     monkeypatch.setattr(network, "MAX_GENESIS_SIZE_BYTES", len(origin.encode()))
     origin.with_revisions([FULL]).save(tmp_path / "file")
     assert gb.Genesis.load(tmp_path / "file").markets == (FULL,)
@@ -311,7 +312,7 @@ def test_file_that_would_be_too_long_to_load_is_not_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(network, "MAX_FILE_BYTES", 1_000)
-    genesis = gb.Genesis("club", [PLAIN], [ALICE]).with_revisions([FULL] * 10)
+    genesis = gb.Genesis("club", [PLAIN], [ALICE], witnesses=[ALICE]).with_revisions([FULL] * 10)
     with pytest.raises(UsageError, match=r"at most 1,000 are read; save `genesis\.origin`"):
         genesis.save(tmp_path / "file")
     genesis.origin.save(tmp_path / "file")

@@ -13,7 +13,9 @@ from gossipbook import testing
 
 KEY = keypair(8).peer_id
 FUNDS = gb.Funds(quantity=5, cash=500)
-GENESIS = gb.Genesis("club", [gb.Market("TEA", funds=FUNDS)], [keypair(1).peer_id])
+GENESIS = gb.Genesis(
+    "club", [gb.Market("TEA", funds=FUNDS)], [keypair(1).peer_id], witnesses=[keypair(1).peer_id]
+)
 HALT = gb.ListMarket(gb.Market("TEA", closes=gb.HALTED))
 REOPEN = gb.ListMarket(gb.Market("TEA"), clear="closes")
 ADMIT = gb.Admit(KEY, witness=False)

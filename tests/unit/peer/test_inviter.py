@@ -18,7 +18,7 @@ from gossipbook.transport.join_frames import Refusal, Request, Waiting, Welcome
 
 TEA = gb.Market("TEA", funds=gb.Funds(quantity=10, cash=500))
 ALONE = gb.Genesis("club", [TEA], MEMBERS, witnesses=[ALICE.peer_id])
-TOGETHER = gb.Genesis("club", [TEA], MEMBERS)
+TOGETHER = gb.Genesis("club", [TEA], MEMBERS, witnesses=MEMBERS.values())
 
 
 class Door:
@@ -350,7 +350,8 @@ def refusal_by_model(invitation, minute):
 @pytest.mark.parametrize("witness_count", [2, 4])
 async def test_guest_that_is_turned_away_frees_its_name_and_place(autojump_clock, witness_count):
     keys = [keypair(number) for number in range(1, witness_count + 1)]
-    async with door(gb.Genesis("club", [TEA], [key.peer_id for key in keys]), keys) as ann:
+    members = [key.peer_id for key in keys]
+    async with door(gb.Genesis("club", [TEA], members, witnesses=members), keys) as ann:
         await trio.sleep(2)
         secret = await ann.invite("3")
         assert isinstance(await ann.ask(10, secret, "cy"), Waiting)

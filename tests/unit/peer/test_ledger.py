@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 import trio
+from support.geneses import with_witness_terms
 from support.scenario import limit
 from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
@@ -12,7 +13,7 @@ import gossipbook as gb
 
 pytestmark = virtual_time
 
-GENESIS = gb.Genesis("club", [gb.Market("ONE")], checkpoint_every=16)
+GENESIS = with_witness_terms(gb.Genesis("club", [gb.Market("ONE")]), checkpoint_every=16)
 KEY = keypair(1)
 ALONE = GENESIS.changed(witnesses=[KEY.peer_id])
 BATCH = [limit("sell", 5), limit("buy", 5)] * 8

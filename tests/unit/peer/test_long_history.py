@@ -31,7 +31,9 @@ async def test_subscription_releases_the_history_that_it_has_delivered():
 @pytest.mark.long
 @pytest.mark.parametrize("is_file", [False, True])
 async def test_store_releases_the_loaded_entries_once_they_are_pruned(is_file, tmp_path):
-    genesis = gb.Genesis("club", [gb.Market("ONE")], [KEY.peer_id], checkpoint_every=6)
+    genesis = gb.Genesis(
+        "club", [gb.Market("ONE")], [KEY.peer_id], witnesses=[KEY.peer_id], checkpoint_every=6
+    )
     store = tmp_path / "peer.db" if is_file else gb.MemoryStore()
 
     async def run(call_count):

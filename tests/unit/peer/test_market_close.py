@@ -88,7 +88,12 @@ async def test_wait_ignores_an_unsealed_listing_of_another_market():
 
 
 async def test_only_witness_does_not_wait_for_absent_guests():
-    genesis = gb.Genesis("close", [gb.Market("ONE", closes=gb.HALTED)], [keypair(1).peer_id])
+    genesis = gb.Genesis(
+        "close",
+        [gb.Market("ONE", closes=gb.HALTED)],
+        [keypair(1).peer_id],
+        witnesses=[keypair(1).peer_id],
+    )
     opening = at_address(gb.MemoryNetwork(), 1, "host", "guest", genesis=genesis, alone=True)
     async with opening as host:
         with trio.fail_after(5):
@@ -381,7 +386,9 @@ async def test_wait_does_not_await_an_own_listing_that_the_others_have_made():
 
 async def test_smaller_funds_can_be_listed_right_after_the_wait_for_a_halt():
     members = [keypair(1).peer_id, keypair(2).peer_id]
-    genesis = gb.Genesis("close", [gb.Market("ONE", funds=gb.Funds(10, 1_000))], members)
+    genesis = gb.Genesis(
+        "close", [gb.Market("ONE", funds=gb.Funds(10, 1_000))], members, witnesses=members
+    )
     async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         host, guest = cluster.peers
         await guest.place(limit("buy", 900))

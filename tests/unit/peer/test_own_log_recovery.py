@@ -137,7 +137,9 @@ async def test_lone_peer_keeps_all_orders_submitted_during_a_market_listing():
 
 
 async def test_alone_and_rejoin_exclude_each_other() -> None:
-    genesis = gb.Genesis("club", [gb.Market("TEA")], [keypair(1).peer_id])
+    genesis = gb.Genesis(
+        "club", [gb.Market("TEA")], [keypair(1).peer_id], witnesses=[keypair(1).peer_id]
+    )
     with pytest.raises(gb.UsageError, match="both alone"):
         async with gb.open_peer(genesis, keypair(1), alone=True, rejoin=True):
             pass

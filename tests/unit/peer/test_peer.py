@@ -19,7 +19,7 @@ from gossipbook.protocol.messages import kind_of
 pytestmark = virtual_time
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
-MEMBERS_ONLY = gb.Genesis("club", GENESIS.markets, members=[ALICE, BOB])
+MEMBERS_ONLY = gb.Genesis("club", GENESIS.markets, members=[ALICE, BOB], witnesses=[ALICE, BOB])
 NO_WITNESSES = gb.Genesis("club", GENESIS.markets, members=[ALICE, BOB], witnesses=[])
 
 

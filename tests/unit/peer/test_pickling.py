@@ -25,7 +25,7 @@ def check_round_trips(**values: Any) -> None:
 @virtual_time
 async def test_all_values_returned_by_a_peer_can_be_pickled_and_copied() -> None:
     keys = {name: keypair(number).peer_id for number, name in enumerate(("alice", "bob"), 1)}
-    genesis = gb.Genesis("tea", MARKETS, keys)
+    genesis = gb.Genesis("tea", MARKETS, keys, witnesses=keys.values())
     async with linked_peers(2, genesis=genesis) as (alice, bob), alice.events() as events:
         ask = gb.LimitOrder("TEA", "sell", price="9.50", quantity=3, expires=timedelta(hours=1))
         asked = await alice.submit(ask)

@@ -7,6 +7,7 @@ from decimal import Decimal
 
 import pytest
 import trio
+from support.geneses import with_witness_terms
 from support.scenario import limit
 from support.trio_peers import keypair, linked_peers
 from support.virtual_time import virtual_time
@@ -188,7 +189,7 @@ async def test_seal_wakes_only_the_calls_whose_entries_it_covers(monkeypatch):
 
 @pytest.mark.long
 async def test_result_has_the_fills_that_a_state_sync_has_skipped() -> None:
-    genesis = gb.Genesis("outage", [TEA], checkpoint_every=20)
+    genesis = with_witness_terms(gb.Genesis("outage", [TEA]), checkpoint_every=20)
     link = gb.Link(latency=(0.05, 0.05))
     async with testing.open_cluster(genesis, 2, witnesses=1, link=link) as cluster:
         seller, buyer = cluster.peers
@@ -229,7 +230,7 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
         if blocks == "closed":
             raise gb.PeerClosed("closed")
 
-    genesis = gb.Genesis("pruning", [TEA], checkpoint_every=4)
+    genesis = with_witness_terms(gb.Genesis("pruning", [TEA]), checkpoint_every=4)
     async with gb.open_peers(genesis, 1, witnesses=1) as (peer,):
         orders = [limit("sell", 8), limit("buy", 8)]
         first = await peer.place(orders, client_id=1)

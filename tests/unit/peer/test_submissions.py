@@ -17,7 +17,7 @@ from gossipbook import testing
 pytestmark = virtual_time
 
 HOST = keypair(1).peer_id
-SEALED = gb.Genesis("retries", GENESIS.markets, [HOST], checkpoint_every=8)
+SEALED = gb.Genesis("retries", GENESIS.markets, [HOST], witnesses=[HOST], checkpoint_every=8)
 
 
 async def fill_disk(cluster):

@@ -38,8 +38,8 @@ from gossipbook.replica.membership import Membership
 
 MARKETS = [Market("AAA"), Market("BBB")]
 KEYS = [TestAuthor(number).author for number in range(1, 7)]
-GENESIS = Genesis("sealed", MARKETS, KEYS[:3], START_MS)
-ANOTHER = Genesis("another", MARKETS, KEYS[:3], START_MS)
+GENESIS = Genesis("sealed", MARKETS, KEYS[:3], START_MS, witnesses=KEYS[:3])
+ANOTHER = Genesis("another", MARKETS, KEYS[:3], START_MS, witnesses=KEYS[:3])
 ALICE, BOB, CAROL, DAVE = (TestAuthor(number, GENESIS) for number in (1, 2, 3, 4))
 
 

@@ -3,6 +3,7 @@
 import pytest
 from reference.authors import TestAuthor
 from reference.replay import naive_replay
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 
 from gossipbook.book.events import Cancelled, Event, Trade
@@ -21,12 +22,14 @@ LONG_AGO_MS = 9_000
 
 
 def network(*, sealed: bool, checkpoint_every: int = 16_384) -> Genesis:
-    return Genesis(
-        "expiry",
-        [Market("TEA", funds=Funds(10**6, 10**9))],
-        members=KEYS,
-        witnesses=KEYS[:1] if sealed else [],
-        start=START_MS,
+    return with_witness_terms(
+        Genesis(
+            "expiry",
+            [Market("TEA", funds=Funds(10**6, 10**9))],
+            members=KEYS,
+            witnesses=KEYS[:1] if sealed else [],
+            start=START_MS,
+        ),
         checkpoint_every=checkpoint_every,
     )
 

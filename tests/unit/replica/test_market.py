@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.book import reports
@@ -122,7 +123,9 @@ def test_kept_expiries_equal_a_fresh_read_across_rollbacks_checkpoints_listings_
         return update
 
     monkeypatch.setattr(MarketReplica, "_finish", checked)
-    genesis = gb.Genesis("events", [gb.Market("TEA"), gb.Market("JAM")], checkpoint_every=64)
+    genesis = with_witness_terms(
+        gb.Genesis("events", [gb.Market("TEA"), gb.Market("JAM")]), checkpoint_every=64
+    )
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1, watched=True)
     ask = gb.LimitOrder("TEA", "sell", price=9, quantity=2, expires=timedelta(seconds=1))
 

@@ -30,12 +30,12 @@ MALLORY, NEW, NEWER = key(7), key(8), key(9)
 
 def club(*witnesses: PeerId, quorum: str = "two-thirds") -> Membership:
     """Return a membership in which every member is a witness."""
-    return Membership.of(Genesis("club", MARKETS, witnesses, quorum=quorum))  # type: ignore[arg-type]
+    return Membership.of(Genesis("club", MARKETS, witnesses, witnesses=witnesses, quorum=quorum))  # type: ignore[arg-type]
 
 
 def approved(change: MemberChange, *by: PeerId) -> list[tuple[PeerId, bytes]]:
     """Return approvals of a change by these witnesses. ``Admit`` defaults to a witness."""
-    data = encode_change(change, Genesis("club", MARKETS, FOUR))
+    data = encode_change(change, Genesis("club", MARKETS, FOUR, witnesses=FOUR))
     return [(witness, data) for witness in by]
 
 
@@ -181,7 +181,7 @@ def test_default_role_of_an_admitted_key_depends_on_the_genesis() -> None:
     some_witnesses = Genesis("some", MARKETS, FOUR, witnesses=[A])
     everybody_writes = Genesis("open", MARKETS, witnesses=[A])
     for genesis, is_witness in (
-        (Genesis("all", MARKETS, FOUR), True),
+        (Genesis("all", MARKETS, FOUR, witnesses=FOUR), True),
         (some_witnesses, False),
         (everybody_writes, True),
     ):
@@ -192,7 +192,10 @@ def test_default_role_of_an_admitted_key_depends_on_the_genesis() -> None:
     "change", [Admit(NEW, True), Admit(NEW, False), Remove(NEW), Replace(A, NEW)]
 )
 def test_membership_change_survives_encoding(change: MemberChange) -> None:
-    assert decode_change(encode_change(change, Genesis("club", MARKETS, FOUR))) == change
+    assert (
+        decode_change(encode_change(change, Genesis("club", MARKETS, FOUR, witnesses=FOUR)))
+        == change
+    )
 
 
 @pytest.mark.parametrize(
@@ -207,7 +210,7 @@ def test_membership_change_survives_encoding(change: MemberChange) -> None:
 )
 def test_invalid_change_is_refused_with_the_reason(change: MemberChange, message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        encode_change(change, Genesis("club", MARKETS, FOUR))
+        encode_change(change, Genesis("club", MARKETS, FOUR, witnesses=FOUR))
 
 
 @pytest.mark.parametrize(

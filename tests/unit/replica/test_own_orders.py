@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 import trio
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.virtual_time import virtual_time
 
@@ -15,7 +16,9 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import OrderBook
 from gossipbook.genesis import time_at
 
-GENESIS = gb.Genesis("exposure", [gb.Market("TEA"), gb.Market("JAM")], checkpoint_every=24)
+GENESIS = with_witness_terms(
+    gb.Genesis("exposure", [gb.Market("TEA"), gb.Market("JAM")]), checkpoint_every=24
+)
 WITNESS, MAKER, TAKER = range(3)
 
 

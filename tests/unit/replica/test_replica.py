@@ -400,7 +400,7 @@ def test_undecodable_payload_stays_in_the_log_and_affects_no_market() -> None:
 
 def test_entry_of_a_non_member_is_refused() -> None:
     member, non_member = TestAuthor(1), TestAuthor(2)
-    genesis = Genesis("closed", [Market("AAA")], members=[member.author])
+    genesis = Genesis("closed", [Market("AAA")], members=[member.author], witnesses=[member.author])
     replica = Replica(genesis)
     assert replica.may_write(member.author) and not replica.may_write(non_member.author)
     added = replica.add([TestAuthor(2, genesis).write()], local_ms=LATER_MS)

@@ -152,7 +152,8 @@ def test_backpressure_window_grows_until_steady_load_is_not_throttled(delay_s):
 @pytest.mark.trio
 async def test_real_peer_withdraws_a_blocked_order_when_its_call_is_cancelled(autojump_clock):
     keys = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
-    genesis = gb.Genesis("backpressure", GENESIS.markets, [key.peer_id for key in keys])
+    members = [key.peer_id for key in keys]
+    genesis = gb.Genesis("backpressure", GENESIS.markets, members, witnesses=members)
     async with gb.open_peers(genesis, 4, keypairs=keys, link=FAR, config=TIGHT) as (peer, *_):
         await trio.sleep(4)
         await peer.submit(limit())

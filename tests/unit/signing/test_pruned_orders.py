@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.book.payload import to_instructions
@@ -16,7 +17,9 @@ from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.idempotency import OwnCalls
 from gossipbook.sim import Cluster
 
-GENESIS = gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=4)
+GENESIS = with_witness_terms(
+    gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=4
+)
 FINER = gb.Market("ONE", tick_size="0.5", lot_size="0.1")
 WITNESS, BOT = 0, 1
 HOUR = timedelta(hours=1)

@@ -4,6 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 import trio
+from support.geneses import with_witness_terms
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -27,7 +28,9 @@ def bid(market="TEA", **terms):
 
 def cluster_of(**terms):
     markets = [gb.Market("TEA", closes=at(CLOSE_S)), gb.Market("JAM")]
-    cluster = gb.sim.Cluster(gb.Genesis("rounds", markets, **terms), peers=1, witnesses=1, seed=1)
+    cluster = gb.sim.Cluster(
+        with_witness_terms(gb.Genesis("rounds", markets), **terms), peers=1, witnesses=1, seed=1
+    )
     cluster.run_for(1)
     return cluster
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.errors import FailedHealthCheck
 from hypothesis.stateful import run_state_machine_as_test
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook import testing
@@ -100,7 +101,11 @@ def test_market_whose_accepted_orders_were_pruned_is_not_named():
     order = gb.MarketOrder("TEA", "buy", quantity=1)
     steps = (testing.Submit(0, (order,)), testing.RunFor(1_000)) * 41
     schedule = testing.Schedule(peers=1, witnesses=1, steps=steps)
-    run_examples(run_schedule, gb.Genesis("fair", [market], checkpoint_every=4), schedule=schedule)
+    run_examples(
+        run_schedule,
+        with_witness_terms(gb.Genesis("fair", [market]), checkpoint_every=4),
+        schedule=schedule,
+    )
 
 
 @pytest.mark.parametrize(("terms", "cause"), OBSTACLES)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import pytest
+from support.geneses import with_witness_terms
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
@@ -216,7 +217,7 @@ def test_checkers_skip_byzantine_peers() -> None:
 @pytest.fixture
 def sealed() -> gb.sim.Cluster:
     """Two peers whose ledgers have blocks, and trades after the latest checkpoint."""
-    genesis = gb.Genesis("sealed", [gb.Market("ONE")], checkpoint_every=6)
+    genesis = with_witness_terms(gb.Genesis("sealed", [gb.Market("ONE")]), checkpoint_every=6)
     cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1)
     cluster.run_for(0.5)
     for price in range(1, 8):

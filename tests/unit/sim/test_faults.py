@@ -1,6 +1,7 @@
 """Each fault has its effect while it is active, and the cluster converges after it ends."""
 
 import pytest
+from support.geneses import with_witness_terms
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
@@ -78,7 +79,9 @@ def test_join_equivocation_and_corruption_faults_take_effect_at_once():
 
 
 def test_peer_catches_up_by_state_sync_after_long_absence():
-    cluster = gb.sim.Cluster(GENESIS.changed(checkpoint_every=300), peers=3, witnesses=1)
+    cluster = gb.sim.Cluster(
+        with_witness_terms(GENESIS, checkpoint_every=300), peers=3, witnesses=1
+    )
     Absence(2).begin(cluster)
     cluster.submit(0, [limit("sell"), limit("buy")])
     Absence(2).end(cluster)

@@ -1,6 +1,7 @@
 """``SimulatedPeer.place`` behaves like ``Peer.place``."""
 
 import pytest
+from support.geneses import with_witness_terms
 from support.scenario import limit
 
 import gossipbook as gb
@@ -22,7 +23,7 @@ def test_placing_orders_returns_their_outcomes() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(("quantity", "state"), [(2, "filled"), (3, "open")])
 def test_result_has_the_fills_that_a_state_sync_has_skipped(quantity: int, state: str) -> None:
-    genesis = gb.Genesis("outage", SEALED.markets, checkpoint_every=20)
+    genesis = with_witness_terms(gb.Genesis("outage", SEALED.markets), checkpoint_every=20)
     link = gb.Link(latency=(0.05, 0.05))
     cluster = gb.sim.Cluster(genesis, peers=2, seed=1, witnesses=1, link=link)
     seller, buyer = cluster.peers

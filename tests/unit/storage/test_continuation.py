@@ -15,7 +15,8 @@ from gossipbook.storage.sqlite.database import LogFile
 
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
 TEA, SOL = gb.Market("TEA"), gb.Market("SOL")
-CLUB = gb.Genesis("club", [TEA], {f"p{number}": key.peer_id for number, key in enumerate(KEYS)})
+MEMBERS = {f"p{number}": key.peer_id for number, key in enumerate(KEYS)}
+CLUB = gb.Genesis("club", [TEA], MEMBERS, witnesses=MEMBERS.values())
 WITH_SOL = CLUB.changed(markets=[TEA, SOL])
 
 

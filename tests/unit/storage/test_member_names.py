@@ -13,7 +13,9 @@ ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 
 
 async def open_once(store: Path, members: dict[str, gb.PeerId] | list[gb.PeerId]) -> None:
-    async with gb.SqliteStore(store).open(gb.Genesis("names", [gb.Market("TEA")], members), ALICE):
+    keys = members.values() if isinstance(members, dict) else members
+    genesis = gb.Genesis("names", [gb.Market("TEA")], members, witnesses=keys)
+    async with gb.SqliteStore(store).open(genesis, ALICE):
         pass
 
 

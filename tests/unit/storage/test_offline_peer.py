@@ -19,7 +19,7 @@ from gossipbook.sim.checkers import replay
 from gossipbook.storage.offline_peer import StoredPeer
 
 KEYS = [TestAuthor(number).author for number in (1, 2, 3, 4)]
-GENESIS = Genesis("witnessed", [Market("AAA"), Market("BBB")], KEYS, START_MS)
+GENESIS = Genesis("witnessed", [Market("AAA"), Market("BBB")], KEYS, START_MS, witnesses=KEYS)
 NETWORK = GENESIS.network_id
 WITNESSES = [TestAuthor(number, GENESIS) for number in (1, 2, 3, 4)]
 

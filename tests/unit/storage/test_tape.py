@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import GENESIS, cluster_of, trade
 
@@ -151,7 +152,8 @@ def test_replay_rejects_seal_without_quorum(tmp_path: Path) -> None:
 
 LATE = next(entry for entry in SEALED if entry.seq == 0 and entry.id != SEALED[0].id)
 LATE_LAST = [*[entry for entry in SEALED if entry is not LATE], LATE]
-MEMBERS = gb.Genesis("members", GENESIS.markets, members=[gb.Keypair.from_seed(bytes(32)).peer_id])
+FOUNDERS = [gb.Keypair.from_seed(bytes(32)).peer_id]
+MEMBERS = gb.Genesis("members", GENESIS.markets, members=FOUNDERS, witnesses=FOUNDERS)
 
 
 @pytest.mark.parametrize(
@@ -224,7 +226,7 @@ def test_replay_converts_orders_to_a_finer_tick_and_lot_size(
 def test_replay_defers_a_market_change_exactly_as_the_peer_does(
     tmp_path: Path,
 ) -> None:
-    genesis = GENESIS.changed(checkpoint_every=12, witnesses=[])
+    genesis = with_witness_terms(GENESIS.changed(witnesses=[]), checkpoint_every=12)
     cluster = gb.sim.Cluster(genesis, peers=1, witnesses=1)
     (peer,) = cluster.peers
     absurd = cluster.submit(0, limit("sell", "9" * 18, "1"))
@@ -242,7 +244,7 @@ def test_replay_defers_a_market_change_exactly_as_the_peer_does(
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_replay_reproduces_the_books_at_every_stage_of_a_listing(tmp_path: Path, seed: int) -> None:
-    genesis = GENESIS.changed(checkpoint_every=25 + 20 * seed)
+    genesis = with_witness_terms(GENESIS, checkpoint_every=25 + 20 * seed)
     cluster = gb.sim.Cluster(genesis, peers=4, witnesses=3, seed=seed)
     changes = [
         gb.ListMarket(gb.Market("ONE", "0.5")),

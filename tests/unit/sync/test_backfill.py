@@ -3,6 +3,7 @@
 from itertools import pairwise
 
 import pytest
+from support.geneses import with_witness_terms
 from support.scenario import limit
 
 import gossipbook as gb
@@ -10,7 +11,7 @@ from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.sim import Cluster
 from gossipbook.sync.block_exchange import DEADLINE_US, Block, GetBlock
 
-GENESIS = gb.Genesis("club", [gb.Market("ONE")], checkpoint_every=16)
+GENESIS = with_witness_terms(gb.Genesis("club", [gb.Market("ONE")]), checkpoint_every=16)
 BATCH = [limit("sell", 5), limit("buy", 5)] * 8
 
 

@@ -111,7 +111,13 @@ def test_forged_vote_beside_a_valid_one_is_refused():
 @pytest.mark.parametrize("kind", ["memory", "sqlite"])
 async def test_store_has_the_certificate_of_the_checkpoint_at_which_it_begins(kind, tmp_path):
     key = keypair(1)
-    genesis = gb.Genesis("one", [gb.Market("TEA")], [key.peer_id], checkpoint_every=len(INTERVAL))
+    genesis = gb.Genesis(
+        "one",
+        [gb.Market("TEA")],
+        [key.peer_id],
+        witnesses=[key.peer_id],
+        checkpoint_every=len(INTERVAL),
+    )
     store = gb.MemoryStore() if kind == "memory" else gb.SqliteStore(tmp_path / "store")
     async with gb.open_peer(genesis, key, store=store, alone=True) as peer:
         for _ in range(4):

@@ -73,7 +73,10 @@ def test_sole_witness_certifies_her_handover_without_a_further_write():
 @virtual_time
 async def test_witness_that_closes_right_after_its_removal_still_signs_the_handover():
     keys, network = [keypair(number).peer_id for number in (1, 2)], gb.MemoryNetwork()
-    options = {"genesis": gb.Genesis("pair", [gb.Market("TEA")], keys), "alone": True}
+    options = {
+        "genesis": gb.Genesis("pair", [gb.Market("TEA")], keys, witnesses=keys),
+        "alone": True,
+    }
     async with at_address(network, 1, "stays", **options) as stays:
         store = gb.MemoryStore(write_s=0.3)
         async with at_address(network, 2, "goes", "stays", store=store, **options) as goes:

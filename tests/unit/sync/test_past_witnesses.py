@@ -218,7 +218,9 @@ async def test_all_members_are_awaited_until_the_skipped_handovers_are_known(tmp
 
 
 async def test_wait_for_a_running_member_behind_a_router_is_explained_at_both_ends():
-    genesis = gb.Genesis("club", [gb.Market("DEMO")], [key(1).peer_id], quorum="majority")
+    genesis = gb.Genesis(
+        "club", [gb.Market("DEMO")], [key(1).peer_id], witnesses=[key(1).peer_id], quorum="majority"
+    )
     opening = testing.open_cluster(genesis, 4, witnesses=1, autopilot=True, dialable=[0])
     async with opening as cluster:
         await trio.sleep(25)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
+from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.protocol.messages import encode_message
 from gossipbook.sim import SentMessage
 from gossipbook.sync.state_sync import Handovers
 
-GENESIS = gb.Genesis("stale", [gb.Market("ONE")], checkpoint_every=8)
+GENESIS = with_witness_terms(gb.Genesis("stale", [gb.Market("ONE")]), checkpoint_every=8)
 FILLER = [gb.MarketOrder("ONE", "buy", quantity=1)] * GENESIS.checkpoint_every
 
 

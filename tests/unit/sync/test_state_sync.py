@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at
+from support.geneses import with_witness_terms
 from support.message_examples import (
     CHANGE,
     CHECKPOINT,
@@ -355,7 +356,9 @@ NEWCOMER = 3
 
 def pruned_cluster() -> gb.sim.Cluster:
     """Return three peers that have pruned early history. Peer 0 is farthest from a new peer."""
-    genesis = gb.Genesis("club", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=10)
+    genesis = with_witness_terms(
+        gb.Genesis("club", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=10
+    )
     cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1, seed=3)
     cluster.run_for(0.5)
     trade(cluster, 60, at=[0, 1, 2], per_s=30)

@@ -12,6 +12,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from support.geneses import with_witness_terms
 from support.lies import Club
 from support.message_examples import SEAL, SEALED, SUMS
 from support.repetition import repeated
@@ -26,7 +27,9 @@ from gossipbook.peer.update_feeds import final_part
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sync import totals_download
 
-GENESIS = gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
+GENESIS = with_witness_terms(
+    gb.Genesis("sums", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=20
+)
 SECOND = timedelta(seconds=1)
 
 

@@ -18,7 +18,8 @@ from gossipbook.storage.sqlite.ledger_file import _connect
 
 pytestmark = virtual_time
 
-CLUB = GENESIS.changed(members=[keypair(number).peer_id for number in (1, 2)], witnesses=None)
+FOUNDERS = [keypair(number).peer_id for number in (1, 2)]
+CLUB = GENESIS.changed(members=FOUNDERS, witnesses=FOUNDERS)
 
 
 async def test_one_way_partition_warns_if_every_peer_is_in_a_group():

@@ -14,7 +14,8 @@ from gossipbook import testing
 
 # No price or quantity is near those of the schedules' own orders.
 COIN = gb.Market("COIN", tick_size="0.5", lot_size="0.01", funds=gb.Funds(20, 50_000))
-GENESIS = gb.Genesis("market maker", [COIN], members=[gb.Keypair.from_seed(bytes(32)).peer_id])
+MEMBERS = [gb.Keypair.from_seed(bytes(32)).peer_id]
+GENESIS = gb.Genesis("market maker", [COIN], members=MEMBERS, witnesses=MEMBERS)
 VALUE, SIZE, LIMIT = 2_000, Decimal("0.5"), Decimal("0.8")
 SIGNS = {"buy": 1, "sell": -1}
 BUGS = ("trusts its cancels", "forgets its cursor")

@@ -9,6 +9,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.statistics import collector
+from support.geneses import with_witness_terms
 from support.programs import run_python
 from support.scenario import GENESIS, limit
 
@@ -84,7 +85,7 @@ def test_grace_lasts_until_the_latest_checkpoint_is_certified():
         for _ in range(3):
             await peer.submit([gb.LimitOrder("ONE", "sell", price=10, quantity=1)] * 100)
 
-    genesis = gb.Genesis("often", [gb.Market("ONE")], checkpoint_every=256)
+    genesis = with_witness_terms(gb.Genesis("often", [gb.Market("ONE")]), checkpoint_every=256)
     schedule = testing.Schedule(peers=4, witnesses=1, link=gb.Link((0.01, 0.01)))
     testing.run_programs(
         schedule, genesis, {0: program}, check=lambda peers: all(peer.checkpoint for peer in peers)

@@ -8,6 +8,7 @@ from math import inf
 import pytest
 import trio
 from hypothesis import HealthCheck, Phase, find, given, settings
+from support.geneses import with_witness_terms
 from support.planted_bugs import find_bug, rate
 from support.scenario import GENESIS
 
@@ -70,7 +71,7 @@ def test_only_the_selected_fault_kind_is_drawn(kind, types):
     [(1, "two-thirds", 0), (3, "two-thirds", 0), (4, "two-thirds", 1), (5, "majority", 2)],
 )
 def test_no_more_witnesses_lose_their_stores_than_consensus_tolerates(witnesses, quorum, tolerated):
-    genesis, kinds = GENESIS.changed(quorum=quorum), ["lost_store", "membership"]
+    genesis, kinds = with_witness_terms(GENESIS, quorum=quorum), ["lost_store", "membership"]
     counts = [
         len({fault.peer for fault in schedule.faults if wipes(fault) and fault.peer < witnesses})
         for schedule in drawn(40, genesis, peers=5, witnesses=witnesses, faults=kinds, orders=False)
@@ -260,7 +261,7 @@ def test_schedules_strategy_rejects_invalid_arguments(options, message):
 @pytest.mark.long
 @pytest.mark.soak
 def test_simulator_can_play_schedules_drawn_for_real_peers():
-    genesis, kinds = GENESIS.changed(checkpoint_every=64), Counter()
+    genesis, kinds = with_witness_terms(GENESIS, checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
         for schedule in drawn(40, genesis, peers=5, witnesses=4, faults=faults):
             cluster = run_schedule(schedule, genesis)

@@ -28,7 +28,8 @@ from gossipbook.transport.interface import Connection, Endpoint, Transport
 
 GENESIS = gb.Genesis("here", [gb.Market("ONE")])
 ELSEWHERE = gb.Genesis("elsewhere", [gb.Market("ONE")])
-CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=[keypair(1).peer_id, keypair(2).peer_id])
+MEMBERS = [keypair(1).peer_id, keypair(2).peer_id]
+CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=MEMBERS, witnesses=MEMBERS)
 
 TIMEOUT_S = 10
 A_MOMENT_S = 0.05

@@ -34,7 +34,8 @@ from gossipbook.transport.handshake import (
 
 ALICE, BOB, MALLORY = keypair(1), keypair(2), keypair(9)
 OPEN = gb.Genesis("open", [gb.Market("ONE")])
-CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=[ALICE.peer_id, BOB.peer_id])
+MEMBERS = [ALICE.peer_id, BOB.peer_id]
+CLOSED = gb.Genesis("closed", [gb.Market("ONE")], members=MEMBERS, witnesses=MEMBERS)
 NONCE = bytes(range(32))
 HELLO = Hello(OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1")
 BYTES_32 = b"\x58\x20"

@@ -30,7 +30,7 @@ from gossipbook.transport.tls_stream import TlsStream, next_frame, send_frames
 pytestmark = pytest.mark.trio
 
 ANN, BOB, MALLORY = keypair(1), keypair(2), keypair(3)
-GENESIS = gb.Genesis("club", [gb.Market("TEA")], {"ann": ANN.peer_id})
+GENESIS = gb.Genesis("club", [gb.Market("TEA")], {"ann": ANN.peer_id}, witnesses=[ANN.peer_id])
 PIN, SECRET = ANN.peer_id[:12], b"8 secret"
 WELCOME = Welcome("a network file beyond the size of a handshake frame\n" * 10_000, "")
 

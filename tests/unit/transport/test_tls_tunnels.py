@@ -16,7 +16,8 @@ pytestmark = real_time
 
 KEYS = sorted((keypair(number) for number in range(1, 5)), key=lambda key: key.peer_id)
 ANN, BEN, CAT, RELAY = (key.peer_id for key in KEYS)
-GENESIS = gb.Genesis("tunnels", [gb.Market("ONE")], members=[ANN, BEN, CAT, RELAY])
+MEMBERS = [ANN, BEN, CAT, RELAY]
+GENESIS = gb.Genesis("tunnels", [gb.Market("ONE")], members=MEMBERS, witnesses=MEMBERS)
 SECRET = b"buy 100 lots of tea"
 
 

@@ -32,7 +32,7 @@ from gossipbook.util.plain import plain
 KEYPAIR = gb.Keypair.from_seed(bytes(32))
 TEA = gb.Market("TEA")
 GENESIS = gb.Genesis("club", [TEA])
-CLUB = GENESIS.changed(members=[KEYPAIR.peer_id], witnesses=None)
+CLUB = GENESIS.changed(members=[KEYPAIR.peer_id], witnesses=[KEYPAIR.peer_id])
 BUY, SELL = (gb.LimitOrder("TEA", side, price=5, quantity=1) for side in ("buy", "sell"))
 RANGES = {"ticks": (1, 9), "lots": (1, 9)}
 

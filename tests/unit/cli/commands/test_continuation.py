@@ -18,7 +18,8 @@ from gossipbook.storage.sqlite.database import LogFile
 
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]
 MEMBERS = {f"p{number}": key.peer_id for number, key in enumerate(KEYS)}
-CLUB = gb.Genesis("club", [gb.Market("TEA")], MEMBERS)
+HEAD = f'name = "club"\nwitnesses = {list(MEMBERS)}'
+CLUB = gb.Genesis("club", [gb.Market("TEA")], MEMBERS, witnesses=MEMBERS.values())
 
 
 @pytest.fixture
@@ -54,7 +55,7 @@ def test_continuation_creates_network_file_from_final_vote_states(folder: Path) 
 def test_continuation_reads_new_market_terms_from_toml(folder: Path) -> None:
     markets = "\n".join(f'[[markets]]\nsymbol = "{symbol}"' for symbol in ("TEA", "SOL"))
     members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
-    Path("terms.toml").write_text(f'name = "club"\n{markets}\n[members]\n{members}')
+    Path("terms.toml").write_text(f"{HEAD}\n{markets}\n[members]\n{members}")
     word = run("last-word", "1.db", "--key", "k1").stdout
     assert run("continue", "0.db", "terms.toml", "--word", word).exit_code == 0
     network = gb.Genesis.load("terms.network")
@@ -88,7 +89,7 @@ def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> N
     file.close()
     members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
     market = '[[markets]]\nsymbol = "TEA"\nmember_funds.p1.cash = 7'
-    Path("terms.toml").write_text(f'name = "club"\n{market}\n[members]\n{members}')
+    Path("terms.toml").write_text(f"{HEAD}\n{market}\n[members]\n{members}")
     made = run("continue", "funded.db", "terms.toml")
     assert "TEA changes funds of p1: not set -> quantity 0, cash 7\nTEA is halted" in made.stderr
     funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(0, 7)}
@@ -125,7 +126,7 @@ async def test_key_that_a_continuation_leaves_out_can_get_a_successor(folder: Pa
     club = CLUB.changed(witnesses=[first])
     async with gb.open_peer(club, KEYS[0], store="lost.db", alone=True) as peer:
         await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
-    terms = gb.Genesis("club", club.markets, [heir.peer_id])
+    terms = gb.Genesis("club", club.markets, [heir.peer_id], witnesses=[heir.peer_id])
     following = gb.continue_network("lost.db", "next.network", terms)
     stopped = read_store("lost.db")
     assert stopped.replica.unstated_keys() == [first]

@@ -52,18 +52,36 @@ def test_network_that_lists_keys_is_started_with_key_and_store(toml: Path, keys:
         (3, "witnesses = []", "This network has no witnesses"),
         (5, "", "4 of the 5 witnesses must be online"),
         (31, "", "21 of the 31 witnesses must be online"),
-        (32, "", "applies only up to 31 members"),
+        (3, "# no witnesses", "This network has no witnesses"),
     ],
 )
 def test_output_says_how_many_witnesses_must_be_online(
     toml: Path, count: int, options: str, text: str
 ) -> None:
     members = "".join(f'm{n} = "{keypair(n + 1).peer_id.hex()}"\n' for n in range(count))
+    if "witnesses" not in options:
+        options += f"\nwitnesses = {[f'm{n}' for n in range(count)]}"
     toml.write_text(f"{options}\n{TOML}" + f"[members]\n{members}" * bool(count))
     result = run(toml)
     assert text in result.stderr and len(result.stdout.split()) == 1
     assert ("warning" in result.stderr) == text.startswith("warning")
     assert ("instead of names" in result.stderr) == (count == 0)
+
+
+@pytest.mark.parametrize("term", ['quorum = "two-thirds"', "checkpoint_every = 100"])
+def test_term_that_needs_witnesses_is_refused_without_them(toml: Path, term: str) -> None:
+    toml.write_text(f'{term}\n{TOML}[members]\nann = "{keypair(1).peer_id.hex()}"')
+    result = run(toml)
+    assert result.exit_code == 2 and f"{term.split()[0]} needs witnesses" in result.stderr
+
+
+def test_file_whose_members_were_witnesses_is_kept_and_says_what_to_add(toml: Path) -> None:
+    text = f'{TOML}[members]\nann = "{keypair(1).peer_id.hex()}"'
+    toml.write_text(f'witnesses = ["ann"]\n{text}')
+    assert run(toml).exit_code == 0
+    toml.write_text(text)
+    result = run(toml)
+    assert result.exit_code == 2 and "list them all under `witnesses`" in result.stderr
 
 
 def test_unchanged_example_says_that_it_lacks_names_and_finality(toml: Path) -> None:
@@ -121,6 +139,7 @@ def test_show_prints_network_file_contents(tmp_path: Path) -> None:
         "club",
         [gb.Market("ONE", "0.5", "10", "cancel-both")],
         members={"alice": alice},
+        witnesses=[alice],
         start=1_000,
     )
     club.save(tmp_path / "club.network")

@@ -164,7 +164,9 @@ def test_form_with_files_keeps_its_key_and_its_timeout(opened):
 def test_listed_key_is_older_than_its_store_and_keeps_its_name(opened, is_witness):
     keypair(1).save("ann.key")
     members = {"Ann": keypair(1).peer_id}
-    genesis = gb.Genesis("club", TEA.markets, members, witnesses=None if is_witness else [])
+    genesis = gb.Genesis(
+        "club", TEA.markets, members, witnesses=members.values() if is_witness else []
+    )
     genesis.save("club.network")
     assert run("ann", "--network", "club.network")[0] == run("ann")[0] == 0
     assert all(isinstance(call["key"], gb.Keypair) for call in opened)

@@ -182,7 +182,7 @@ async def test_non_member_prints_admit_command_and_logs_admission(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     members, network = {"alice": keypair(2).peer_id}, gb.MemoryNetwork()
-    club = gb.Genesis("club", GENESIS.markets, members=members)
+    club = gb.Genesis("club", GENESIS.markets, members=members, witnesses=members.values())
     alice_opens = gb.open_peer(club, keypair(2), transport=network.transport("alice"), alone=True)
     newcomer = gb.open_peer(
         club, keypair(1), transport=network.transport("new"), bootstrap=["alice"]

@@ -20,9 +20,10 @@ from gossipbook.randomness import SeededRandom
 
 KEYS = [keypair(1), keypair(2)]
 MARKETS = [gb.Market("ONE", tick_size="0.5"), gb.Market("TWO")]
+MEMBERS = [keypair.peer_id for keypair in KEYS]
 NETWORKS = {
     "open": gb.Genesis("audited", MARKETS),
-    "witnesses": gb.Genesis("audited", MARKETS, [keypair.peer_id for keypair in KEYS]),
+    "witnesses": gb.Genesis("audited", MARKETS, MEMBERS, witnesses=MEMBERS),
 }
 
 
@@ -181,7 +182,13 @@ def test_replayed_tape_reproduces_trades_and_merkle_root(
 
 # ------------------------------------------------------------------ pruned history
 
-PRUNING = gb.Genesis("audited", MARKETS, NETWORKS["witnesses"].members, checkpoint_every=20)
+PRUNING = gb.Genesis(
+    "audited",
+    MARKETS,
+    NETWORKS["witnesses"].members,
+    witnesses=NETWORKS["witnesses"].members,
+    checkpoint_every=20,
+)
 
 
 @pytest.fixture(scope="module")

@@ -93,7 +93,9 @@ async def test_bot_waits_for_catch_up_and_logs_once(
 
 
 async def test_bot_waits_while_key_is_not_a_member(bot_log: pytest.LogCaptureFixture) -> None:
-    club = gb.Genesis("club", GENESIS.markets, members=[keypair(2).peer_id])
+    club = gb.Genesis(
+        "club", GENESIS.markets, members=[keypair(2).peer_id], witnesses=[keypair(2).peer_id]
+    )
     async with open_alone(club) as peer:
         assert await trade_for(60, peer, rate_per_s=5, seed=1, alone=True)
     assert sum("is not a member of 'club'" in message for message in bot_log.messages) == 1

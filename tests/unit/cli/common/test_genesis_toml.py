@@ -87,7 +87,10 @@ def test_integer_sizes_need_no_quotes(tmp_path: Path) -> None:
         (f'name = "n"\n{ONE}ticksize = "1"', "ticksize in market 1 is unknown; .*tick_size?"),
         (f'nmae = "n"\n{ONE}', "nmae in the file is unknown; did you mean name?"),
         (f'name = "n"\n{ONE}members = []', r"members is below a \[\[markets\]\].* move it"),
-        (f'name = "n"\ncheckpoint_every = "5"\n{ONE}', "checkpoint_every='5'; give a number"),
+        (
+            f'name = "n"\nwitnesses = ["{ALICE.hex()}"]\ncheckpoint_every = "5"\n{ONE}',
+            "checkpoint_every='5'; give a number",
+        ),
         (f'name = "n"\nmembers = ["abc"]\n{ONE}', "the member 'abc' is not a peer id; .*keygen"),
         (f'name = "n"\nmembers = ["{"00" * 32}"]\n{ONE}', "is not a peer id"),
         (f'name = "n"\nmembers = "x"\n{ONE}', r"write \[members\]"),

@@ -41,7 +41,8 @@ def test_non_latin_text_is_not_escaped() -> None:
 @virtual_time
 async def test_orders_and_peers_get_short_display_names() -> None:
     me, alice, unnamed = (keypair(number).peer_id for number in (1, 2, 3))
-    genesis = gb.Genesis("names", [gb.Market("ONE")], members={"me": me, "alice": alice})
+    members = {"me": me, "alice": alice}
+    genesis = gb.Genesis("names", [gb.Market("ONE")], members=members, witnesses=members.values())
     async with gb.open_peer(genesis, keypair(1)) as peer:
         order = gb.LimitOrder("ONE", "buy", price=1, quantity=1)
         single, (_, second) = await peer.submit(order), await peer.submit([order] * 2)

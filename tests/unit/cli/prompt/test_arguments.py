@@ -136,7 +136,9 @@ async def test_any_keyword_can_be_a_name_or_a_symbol(line: str) -> None:
 
 async def test_member_called_all_has_funds_and_does_not_hide_the_others() -> None:
     members = {"alice": ALICE.peer_id, "all": BOB.peer_id}
-    genesis = gb.Genesis("club", [gb.Market("TEA", funds=gb.Funds(5, 50))], members)
+    genesis = gb.Genesis(
+        "club", [gb.Market("TEA", funds=gb.Funds(5, 50))], members, witnesses=members.values()
+    )
     async with desk(ALICE, genesis) as alice:
         for line, shown in [("funds All", ["all"]), ("funds all", ["alice", "all"])]:
             assert [row.split()[1] for row in (await alice.output(line))[1:]] == shown

@@ -32,7 +32,9 @@ async def test_list_command_finds_an_existing_market_ignoring_case() -> None:
 
 
 async def test_symbol_that_matches_two_markets_is_refused_as_ambiguous() -> None:
-    genesis = gb.Genesis("alike", [gb.Market("TEA"), gb.Market("Tea")], [ALICE.peer_id])
+    genesis = gb.Genesis(
+        "alike", [gb.Market("TEA"), gb.Market("Tea")], [ALICE.peer_id], witnesses=[ALICE.peer_id]
+    )
     async with desk(ALICE, genesis) as alice:
         with pytest.raises(gb.UsageError, match="'tea' is ambiguous; write TEA or Tea"):
             await alice.do("list tea tick 0.1")
@@ -179,7 +181,9 @@ async def test_pending_changes_of_a_members_cash_and_quantity_are_combined() -> 
 
 
 async def test_overruled_witness_is_notified(caplog: pytest.LogCaptureFixture) -> None:
-    genesis = gb.Genesis("majority", MARKETS, MEMBERS, quorum="majority")
+    genesis = gb.Genesis(
+        "majority", MARKETS, MEMBERS, witnesses=MEMBERS.values(), quorum="majority"
+    )
     async with linked(ALICE, BOB, CAROL, genesis=genesis) as (alice, bob, carol):
         await alice.do("list btc-usd member bob cash 700")
         for witness in (bob, carol):
@@ -196,7 +200,12 @@ async def test_overruled_witness_is_notified(caplog: pytest.LogCaptureFixture) -
 
 async def test_full_table_of_funds_is_refused_with_advice_for_the_prompt(monkeypatch) -> None:
     monkeypatch.setattr("gossipbook.cli.prompt.listings.MAX_FUNDED_KEYS", 1)
-    genesis = gb.Genesis("club", [gb.Market("TEA", funds=gb.Funds(5))], {"alice": ALICE.peer_id})
+    genesis = gb.Genesis(
+        "club",
+        [gb.Market("TEA", funds=gb.Funds(5))],
+        {"alice": ALICE.peer_id},
+        witnesses=[ALICE.peer_id],
+    )
     async with desk(ALICE, genesis) as alice:
         with pytest.raises(gb.UsageError, match="no more fit; use `clear funds`"):
             await alice.do("list TEA member alice cash 5")

@@ -87,7 +87,9 @@ async def test_removed_member_loses_its_orders_and_is_notified() -> None:
 
 
 async def test_replace_key_swaps_lost_key_for_new_one() -> None:
-    genesis = gb.Genesis("majority", MARKETS, members=MEMBERS, quorum="majority")
+    genesis = gb.Genesis(
+        "majority", MARKETS, members=MEMBERS, witnesses=MEMBERS.values(), quorum="majority"
+    )
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):  # Carol lost hers
         for witness in (alice, bob):
             answer = await witness.do(f"replace-key carol {DAVE_KEY}")
@@ -148,7 +150,9 @@ async def test_only_witnesses_may_approve_membership_changes() -> None:
 
 
 async def test_admission_that_would_stall_points_to_no_witness() -> None:
-    genesis = gb.Genesis("alone", MARKETS, members={"alice": ALICE.peer_id})
+    genesis = gb.Genesis(
+        "alone", MARKETS, members={"alice": ALICE.peer_id}, witnesses=[ALICE.peer_id]
+    )
     async with desk(ALICE, genesis) as alice:
         with pytest.raises(gb.UsageError, match=r"`no-witness` \(witness=False\)") as caught:
             await alice.do(f"admit {DAVE_KEY}")
@@ -162,7 +166,9 @@ async def test_admission_that_would_stall_points_to_no_witness() -> None:
 
 
 async def test_refusal_of_a_forced_admission_says_how_to_agree_to_it() -> None:
-    genesis = gb.Genesis("majority", MARKETS, members=MEMBERS, quorum="majority")
+    genesis = gb.Genesis(
+        "majority", MARKETS, members=MEMBERS, witnesses=MEMBERS.values(), quorum="majority"
+    )
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
         hint = (await alice.do(f"admit {DAVE_KEY} force")).fields["change"]
         await trio.sleep(1)

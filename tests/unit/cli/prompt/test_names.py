@@ -80,7 +80,8 @@ async def test_malformed_names_file_is_ignored_and_not_overwritten(
 
 # ------------------------------------------------------------------ shared names
 
-FOUR = gb.Genesis("four", MARKETS, members={**MEMBERS, "dave": DAVE})
+FOUNDERS = {**MEMBERS, "dave": DAVE}
+FOUR = gb.Genesis("four", MARKETS, members=FOUNDERS, witnesses=FOUNDERS.values())
 WITNESSES = ALICE, BOB, CAROL, keypair(4)
 
 
@@ -193,7 +194,9 @@ async def test_name_of_a_removed_member_can_be_reused_locally() -> None:
 
 async def test_exact_name_wins_over_one_in_another_case() -> None:
     members = {"alice": ALICE.peer_id, "Bob": BOB.peer_id, "bob": DAVE}
-    async with desk(ALICE, gb.Genesis("cases", MARKETS, members)) as alice:
+    async with desk(
+        ALICE, gb.Genesis("cases", MARKETS, members, witnesses=members.values())
+    ) as alice:
         assert (await alice.do("name Bob robert")).fields["peer_id"] == BOB.peer_id.hex()
 
 

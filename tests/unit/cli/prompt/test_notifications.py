@@ -20,7 +20,8 @@ from gossipbook.genesis import EPOCH
 pytestmark = virtual_time
 
 ME, ALICE, NON_MEMBER = (keypair(number).peer_id for number in (1, 2, 3))
-GENESIS = gb.Genesis("news", [gb.Market("ONE")], members={"me": ME, "alice": ALICE})
+MEMBERS = {"me": ME, "alice": ALICE}
+GENESIS = gb.Genesis("news", [gb.Market("ONE")], members=MEMBERS, witnesses=MEMBERS.values())
 OPEN, FILLED, REJECTED, CANCEL = (gb.OrderId("ONE", ME, seq, 0) for seq in range(4))
 HERS, HIS = gb.OrderId("ONE", ALICE, 5, 0), gb.OrderId("ONE", NON_MEMBER, 6, 0)
 

@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.geneses import with_witness_terms
 from support.scenario import limit
 
 import gossipbook as gb
@@ -22,7 +23,9 @@ FILLER = [gb.MarketOrder("TWO", "buy", quantity=1)] * 64
 
 def cluster_of(self_trade="allow"):
     markets = [gb.Market("ONE", self_trade=self_trade), gb.Market("TWO")]
-    cluster = Cluster(gb.Genesis("club", markets, checkpoint_every=64), peers=2, witnesses=1)
+    cluster = Cluster(
+        with_witness_terms(gb.Genesis("club", markets), checkpoint_every=64), peers=2, witnesses=1
+    )
     cluster.run_for(1)
     return cluster
 
@@ -252,7 +255,9 @@ def test_order_recovered_after_state_sync_is_not_evicted_by_newer_ones(monkeypat
 
 def funded_cluster():
     market = gb.Market("ONE", funds={peer_key(index): gb.Funds(5, 500) for index in range(2)})
-    genesis = gb.Genesis("club", [market, gb.Market("TWO")], checkpoint_every=64)
+    genesis = with_witness_terms(
+        gb.Genesis("club", [market, gb.Market("TWO")]), checkpoint_every=64
+    )
     cluster = Cluster(genesis, peers=2, witnesses=1)
     cluster.run_for(1)
     return cluster
@@ -300,7 +305,9 @@ def test_rejected_replacement_causes_no_wrong_status_after_state_sync(
 
 def test_rejection_at_the_cap_is_not_mistaken_for_another_after_state_sync():
     markets = [gb.Market("ONE", max_open_orders=1), gb.Market("TWO")]
-    cluster = Cluster(gb.Genesis("club", markets, checkpoint_every=64), peers=2, witnesses=1)
+    cluster = Cluster(
+        with_witness_terms(gb.Genesis("club", markets), checkpoint_every=64), peers=2, witnesses=1
+    )
     cluster.run_for(1)
     offer = gb.LimitOrder("ONE", "sell", price=100, quantity=1, post_only=True)
     _, receipt = leave_after_signing(cluster, [offer, offer])

@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.scenario import trade
 
@@ -12,7 +13,9 @@ import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.replica.history import pruned
 
-GENESIS = gb.Genesis("past", [gb.Market("ONE"), gb.Market("TWO")], checkpoint_every=20)
+GENESIS = with_witness_terms(
+    gb.Genesis("past", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=20
+)
 
 
 def cut_off(cluster: gb.sim.Cluster) -> None:
@@ -68,7 +71,7 @@ def misses(market: str, count: int) -> list[gb.LimitOrder]:
 
 
 def two_peers() -> gb.sim.Cluster:
-    cluster = gb.sim.Cluster(GENESIS.changed(checkpoint_every=64), peers=2, witnesses=1)
+    cluster = gb.sim.Cluster(with_witness_terms(GENESIS, checkpoint_every=64), peers=2, witnesses=1)
     cluster.run_for(1)
     return cluster
 

@@ -54,4 +54,4 @@ def test_listing_of_a_change_yields_the_same_market(markets):
     base, ours = markets
     assume(base != ours)
     listing = MarketChange.between(base, ours).as_listing(base)
-    assert listing.applied_to(gb.Genesis("club", [base], KEYS[1:])) == ours
+    assert listing.applied_to(gb.Genesis("club", [base], KEYS[1:], witnesses=KEYS[1:])) == ours

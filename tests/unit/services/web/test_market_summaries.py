@@ -32,7 +32,9 @@ def test_state_follows_the_clock_in_both_directions():
 @virtual_time
 async def test_status_summarizes_only_the_revised_market_again():
     key = gb.Keypair.generate()
-    async with gb.open_peer(gb.Genesis("class", MARKETS, members=[key.peer_id]), key) as peer:
+    async with gb.open_peer(
+        gb.Genesis("class", MARKETS, members=[key.peer_id], witnesses=[key.peer_id]), key
+    ) as peer:
         before = describe(peer)["markets"]
         assert describe(peer)["markets"] is before
         await peer.approve(gb.ListMarket(gb.Market("NEW", closes=gb.HALTED)), wait=True)

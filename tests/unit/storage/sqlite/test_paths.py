@@ -19,7 +19,7 @@ def test_special_sqlite_name_is_an_ordinary_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     key = gb.Keypair.from_seed(bytes(32))
-    genesis = gb.Genesis("paths", [gb.Market("TEA")], [key.peer_id])
+    genesis = gb.Genesis("paths", [gb.Market("TEA")], [key.peer_id], witnesses=[key.peer_id])
 
     async def create() -> None:
         async with gb.SqliteStore(name).open(genesis, key.peer_id) as store:

@@ -62,7 +62,12 @@ async def test_trade_skipped_by_state_sync_is_not_reported_as_busted() -> None:
     """Alice is partitioned before the trade is final, and later restores a checkpoint."""
     network = gb.MemoryNetwork(link=gb.Link((0.05, 0.05)))
     genesis = gb.Genesis(
-        "majority", MARKETS, members=MEMBERS, quorum="majority", checkpoint_every=10
+        "majority",
+        MARKETS,
+        members=MEMBERS,
+        witnesses=MEMBERS.values(),
+        quorum="majority",
+        checkpoint_every=10,
     )
     async with linked(ALICE, BOB, CAROL, genesis=genesis, network=network) as (alice, bob, carol):
         await alice.do("buy 1 5")

@@ -51,7 +51,9 @@ async def test_order_number_survives_restart() -> None:
 @pytest.mark.long
 async def test_pruned_order_is_not_reported_as_still_to_come() -> None:
     members = {"alice": ALICE.peer_id, "bob": BOB.peer_id}
-    genesis = gb.Genesis("short memory", MARKETS, members=members, checkpoint_every=2)
+    genesis = gb.Genesis(
+        "short memory", MARKETS, members=members, witnesses=members.values(), checkpoint_every=2
+    )
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
         for _ in range(10):
             await alice.do("buy 1 50 ioc")
@@ -63,7 +65,9 @@ async def test_pruned_order_is_not_reported_as_still_to_come() -> None:
 @pytest.mark.long
 async def test_order_number_survives_pruning() -> None:
     members = {"alice": ALICE.peer_id}
-    genesis = gb.Genesis("short memory", MARKETS, members=members, checkpoint_every=10)
+    genesis = gb.Genesis(
+        "short memory", MARKETS, members=members, witnesses=members.values(), checkpoint_every=10
+    )
     store = gb.MemoryStore()
     async with desk(ALICE, genesis, store=store) as alice:
         status = (await alice.do("status")).fields
