@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Final
 
 from gossipbook.genesis.market import REQUIRED_TERMS, TERMS, Market
+from gossipbook.genesis.member_names import composed
 from gossipbook.genesis.network import Genesis, describe_keys
 from gossipbook.genesis.notation import counted, digits
 from gossipbook.genesis.timestamps import time_at
@@ -51,8 +52,10 @@ def _remedy(held: Genesis, given: Genesis) -> str | None:
 
 
 def _network_differences(held: Genesis, given: Genesis) -> Iterator[str]:
-    if held.name != given.name:
+    if composed(held.name) != composed(given.name):
         yield f"its name is {held.name!r}, not {given.name!r}"
+    elif held.name != given.name:  # they look the same
+        yield f"its name is {held.name!a}, not {given.name!a}"
     if [market.symbol for market in held.markets] != [market.symbol for market in given.markets]:
         yield _other_markets(held, given)
     for market in held.markets:

@@ -1,5 +1,6 @@
 """`gossipbook genesis`: compiles a TOML description into the network file that all peers share."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -11,6 +12,7 @@ from gossipbook.cli.common.output import print_lines, printable, table
 from gossipbook.cli.common.terms import describe_markets
 from gossipbook.genesis import time_at
 from gossipbook.genesis.differences import differences
+from gossipbook.genesis.member_names import composed
 
 EXAMPLE = Path(__file__).with_name("example.toml")
 NO_WITNESSES = (
@@ -47,6 +49,7 @@ def genesis(
     elif markets is not None:
         network = read_toml(markets)
         path = Path(output) if output is not None else Path(markets).with_suffix(".network")
+        network = named_as_in(path, network)
         click.echo(save(network, path, replace=replace), err=True)
         click.echo(network.network_id.hex())
         for line in describe_markets(network):
@@ -94,6 +97,15 @@ def describe_finality(network: gb.Genesis) -> list[str]:
         f"warning: {who} must be online for trades to become final.",
         '  One may be offline if there are 4 witnesses, or 3 with quorum = "majority".',
     ]
+
+
+def named_as_in(path: Path, network: gb.Genesis) -> gb.Genesis:
+    """Return the network with its name in the Unicode form that an existing file has."""
+    with suppress(gb.UsageError):  # a new file, or one that `save` refuses
+        name = gb.Genesis.load(path).name
+        if composed(name) == network.name:
+            return network.changed(name=name)
+    return network
 
 
 def save(network: gb.Genesis, path: Path, *, replace: bool) -> str:

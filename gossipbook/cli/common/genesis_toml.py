@@ -83,7 +83,8 @@ def make_genesis(table: dict[str, Any]) -> gb.Genesis:
     if given and not witnesses:  # also with the default value, which `Genesis` takes for omitted
         raise needs_witnesses(min(given))
     markets = [make_market(market, named) for market in markets]
-    return gb.Genesis(table["name"], markets, members, start, witnesses=witnesses, **given)
+    name = composed(table["name"])
+    return gb.Genesis(name, markets, members, start, witnesses=witnesses, **given)
 
 
 def _key_of(witness: str, named: dict[str, bytes]) -> bytes:

@@ -44,13 +44,15 @@ COST_FACTOR = 50  # limits toolbar refreshes to 2 % of the time, however large t
 RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be restored
 
 
-async def run_at_terminal(peer: gb.Peer, startup_messages: Sequence[str], store: str) -> None:
+async def run_at_terminal(
+    peer: gb.Peer, startup_messages: Sequence[str], store: str, market: str | None = None
+) -> None:
     """Print the peer id and the startup messages, then run commands until the user exits."""
     with (
         redirect_stdout(unescaped(sys.stdout)),  # the editor draws with control sequences
         patch_stdout(raw=True),  # output appears above the line that is being typed
     ):
-        session = Session(peer, store, lambda notice: print_lines([notice.line]))
+        session = Session(peer, store, lambda notice: print_lines([notice.line]), market=market)
         session.selection.begin()
         print_lines((await session.answer("whoami")).lines)
         print_lines(

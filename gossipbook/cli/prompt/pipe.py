@@ -31,6 +31,7 @@ class Pipe:
     store: str = ""
     as_json: bool = False
     keeps_running: bool = False
+    market: str | None = None
     failures: int = 0  # lines that were invalid, or whose command failed
 
     async def run(self, peer: gb.Peer, startup_messages: Sequence[str]) -> None:
@@ -39,7 +40,7 @@ class Pipe:
             log.info(remark)
         count = 0
         if self.stdin is not None:
-            session = Session(peer, self.store)
+            session = Session(peer, self.store, market=self.market)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(session.news.watch)
                 async with aclosing(read_lines(self.stdin.fileno())) as lines:

@@ -18,15 +18,15 @@ SHOWN_CLOSED_ROUNDS = 3  # of each series: enough to compare the last round with
 
 
 class Selection:
-    """A session's current market, at first the network's first one.
+    """A session's current market, at first ``symbol``, or else the network's first one.
 
     Only a terminal calls ``begin`` and ``follow``. A script does not see the selection, so its
     orders must not go to another market.
     """
 
-    def __init__(self, peer: PeerView) -> None:
+    def __init__(self, peer: PeerView, symbol: str | None = None) -> None:
         self._peer = peer
-        self.symbol = peer.genesis.markets[0].symbol
+        self.symbol = symbol or peer.genesis.markets[0].symbol
         self._when_over: Literal["stay", "next round", "any market"] = "stay"
         self._open_at_entry = set[str]()  # when the user came: these run alongside, not next
 

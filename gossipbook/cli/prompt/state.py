@@ -13,11 +13,16 @@ class SessionState:
     """One user's state at one peer: the current market, display names and notifications."""
 
     def __init__(
-        self, peer: gb.Peer, store: str = "", notify: Callable[[Notice], None] = lambda notice: None
+        self,
+        peer: gb.Peer,
+        store: str = "",
+        notify: Callable[[Notice], None] = lambda notice: None,
+        *,
+        market: str | None = None,
     ) -> None:
         self.peer = peer
         self.store = store
-        self.selection = Selection(peer)
+        self.selection = Selection(peer, market)
         self.names = Names(peer)
         self.news = News(peer, self.names, notify)
         self.verb = ""  # the name of the running command

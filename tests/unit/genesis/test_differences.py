@@ -31,6 +31,7 @@ def tea(**terms):
     ("held", "given", "text"),
     [
         (network(), network(name="Exchange"), "its name is 'exchange', not 'Exchange'"),
+        (network(name="e\u0301"), network(name="\xe9"), r"its name is 'e\u0301', not '\xe9'"),
         (network("TAE"), network(), "it lists TAE, not TEA"),
         (network("TEA", "JAM"), network(), "it also lists JAM"),
         (network(), network("TEA", "JAM"), "it does not list JAM"),

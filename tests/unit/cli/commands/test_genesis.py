@@ -84,6 +84,15 @@ def test_file_whose_members_were_witnesses_is_kept_and_says_what_to_add(toml: Pa
     assert result.exit_code == 2 and "list them all under `witnesses`" in result.stderr
 
 
+def test_name_is_composed_unless_the_existing_file_has_another_form(toml: Path) -> None:
+    toml.write_text('name = "cafe\\u0301"\n[[markets]]\nsymbol = "TEA"')
+    new = gb.Genesis("caf\u00e9", [gb.Market("TEA")])
+    assert run(toml).stdout.split() == [new.network_id.hex()]
+    old = new.changed(name="cafe\u0301")
+    old.save(toml.with_suffix(".network"), replace=True)
+    assert run(toml, "--replace").stdout.split() == [old.network_id.hex()]
+
+
 def test_unchanged_example_says_that_it_lacks_names_and_finality(toml: Path) -> None:
     toml.write_text(run("--example").stdout)
     facts = run(toml).stderr

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.trio_peers import keypair
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -18,6 +19,8 @@ from gossipbook.services import lan
 
 TEA = gb.Genesis("exchange", [gb.Market("TEA")])
 LOCAL = "--listen", "127.0.0.1:0"
+UNSORTED = gb.Genesis("exchange", [gb.Market("TEA"), gb.Market("JAM")])
+DECOMPOSED = gb.Genesis("cafe\u0301", [gb.Market("TEA")])
 
 
 @pytest.fixture(autouse=True)
@@ -78,8 +81,8 @@ def files():
             gb.Genesis("exchange", [gb.Market("TEA", "0.01", "0.1")]),
         ),
         (
-            "--market B:1 --market A --tick 0.00000001 --network-name attic",
-            gb.Genesis("attic", [gb.Market(symbol, "0.00000001") for symbol in ("B:1", "A")]),
+            "--market A --market B:1 --tick 0.00000001 --network-name attic",
+            gb.Genesis("attic", [gb.Market(symbol, "0.00000001") for symbol in ("A", "B:1")]),
         ),
     ],
 )
@@ -95,10 +98,61 @@ def test_options_and_genesis_spell_each_other(starts, options, genesis):
         TEA.changed(witnesses=[keypair(1).peer_id]),
         TEA.changed(markets=[gb.Market("TEA"), gb.Market("JAM", "0.5")]),
         TEA.changed(markets=[gb.Market("TEA", max_open_orders=5)]),
+        UNSORTED,
+        DECOMPOSED,
     ],
 )
 def test_other_networks_need_a_file(genesis):
     assert as_options(genesis) is None
+
+
+@pytest.mark.parametrize("name", ["caf\u00e9", "cafe\u0301"])
+@pytest.mark.parametrize("markets", ["--market TEA --market JAM", "--market JAM --market TEA"])
+def test_order_of_markets_and_form_of_name_make_no_other_network(starts, markets, name):
+    assert run("ann", *markets.split(), "--network-name", name) == (0, "")
+    assert starts[0][1]["genesis"] == gb.Genesis("caf\u00e9", [gb.Market("JAM"), gb.Market("TEA")])
+
+
+@pytest.mark.parametrize(
+    ("genesis", "options"),
+    [
+        (UNSORTED, "--market TEA --market JAM"),
+        (UNSORTED, "--market JAM --market TEA"),
+        (DECOMPOSED, "--market TEA --network-name cafe\u0301"),
+        (DECOMPOSED, "--market TEA --network-name caf\u00e9"),
+    ],
+)
+def test_existing_store_keeps_its_form_of_the_network(opened, genesis, options):
+    genesis.save("old.network")
+    assert run("ann", "--network", "old.network") == (0, "")
+    assert run("ann", *options.split()) == (0, "")
+    assert opened[1]["genesis"].network_id == genesis.network_id
+    status, text = run("ann", *options.split(), "--tick", "2")
+    assert status == 2 and "TEA has tick_size 1, not 2" in text and "give --market TEA" in text
+
+
+def test_unsorted_network_needs_its_own_name_for_discovery_too(opened):
+    UNSORTED.save("old.network")
+    assert run("ann", "--network", "old.network") == (0, "")
+    assert "add --network-name" in run("ann", "--lan")[1]
+
+
+@virtual_time
+async def test_peer_of_an_unsorted_network_says_that_newcomers_need_its_file():
+    async with gb.open_peer(UNSORTED, keypair(1)) as peer, peer_module.show_spelling(peer) as text:
+        assert "newcomers need --network" in text
+
+
+@pytest.mark.long
+def test_script_and_ask_trade_in_the_first_market_that_was_typed():
+    command = [sys.executable, "-m", "gossipbook"]
+    options = ["ann", "--market", "TEA", "--market", "JAM", "--json"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([*command, "peer", *options], **pipes) as ann:
+        print("buy 1 9", file=ann.stdin, flush=True)
+        assert '"id": "TEA/' in ann.stdout.readline()
+        asked = subprocess.check_output([*command, "ask", "ann.db", "buy", "1", "9"], text=True)
+        assert "TEA" in asked and "JAM" not in asked
 
 
 @pytest.mark.parametrize(
