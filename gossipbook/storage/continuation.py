@@ -20,6 +20,7 @@ from gossipbook.continuation.last_word import (
 )
 from gossipbook.continuation.migration import continue_store, last_word_in, replica_of
 from gossipbook.continuation.names import with_names
+from gossipbook.continuation.state import with_omitted_terms
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
@@ -78,8 +79,9 @@ def continue_network(
     - ``store``: the store file of a stopped peer. The file becomes that peer's store in the next
       network, and a copy of the previous content is kept next to it.
     - ``terms``: markets, members and witnesses; unchanged by default. Every existing market must be
-      included, with a tick and a lot size that divide the old ones. Funds and trading hours that
-      ``terms`` omits are dropped.
+      included, with a tick and a lot size that divide the old ones. As in a `ListMarket`, a market
+      keeps the terms that you omit, such as its funds and trading hours. To remove one, approve a
+      listing with ``clear`` in the new network.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
@@ -157,8 +159,10 @@ def _is_already_continued(
     before = genesis.continues
     if before is None:
         return False
-    if terms and terms.changed(start=genesis.start, continues=before) != genesis:
-        return False
+    if terms is not None:
+        terms = with_omitted_terms(terms, genesis)
+        if terms.changed(start=genesis.start, continues=before) != genesis:
+            return False
     if words:
         return all(word.is_good(before.networks[0]) for word in words)
     is_new = stored.checkpoint is None or stored.checkpoint.number <= before.number

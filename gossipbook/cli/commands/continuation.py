@@ -73,10 +73,8 @@ def continue_with(
     elif terms is not None:
         new = gb.Genesis.load(terms)
     path = path if output is None else Path(output)
-    changes = list[str]()
     with showing_stages() as progress:
-        if new is not None:
-            new, changes = keep_omitted_terms(new, store, progress=progress)
+        before = None if new is None else current_network(store, progress)
         network = continue_network(
             store, path, new, words, accept_loss=accept_loss, progress=progress
         )
@@ -84,6 +82,7 @@ def continue_with(
     assert end is not None, "a continued network must refer to its predecessor"
     click.echo(f"{network.name!r} continues from seal {end.number}", err=True)
     click.echo(network.network_id.hex())
+    changes = [] if before is None else describe_continuation(before, network)
     for text in (*changes, *[line.text for line in describe_markets(network)]):
         click.echo(text, err=True)
     click.echo(
@@ -95,22 +94,19 @@ def continue_with(
     )
 
 
-def keep_omitted_terms(
-    new: gb.Genesis, store: str, *, progress: Progress | None = None
-) -> tuple[gb.Genesis, list[str]]:
-    """Complete ``new`` with the terms of the markets in ``store``.
-
-    Only values that ``new`` omits are copied. Returns the completed network and a description of
-    each change. Raises UsageError and StoreError.
-    """
+def current_network(store: str, progress: Progress | None) -> gb.Genesis:
+    """Return the store's network with its current markets. Raises UsageError and StoreError."""
     with open_ledger(store, progress=progress) as stored:
-        present = stored.peer.genesis
-    markets = [gb.ListMarket(market).applied_to(present) for market in new.markets]
+        return stored.peer.genesis
+
+
+def describe_continuation(before: gb.Genesis, after: gb.Genesis) -> list[str]:
+    """Describe each term that the continuation has changed."""
     changes = [
         f"{market.symbol} changes {change}"
-        for market in markets
-        for change in describe_changes(present, market, new.names)
+        for market in after.markets
+        for change in describe_changes(before, market, after.names)
     ]
-    if present.quorum == "majority" and new.quorum != "majority":
+    if before.quorum == "majority" and after.quorum != "majority":
         changes.append(MAJORITY_DROPPED)
-    return new.changed(markets=markets), changes
+    return changes

@@ -40,6 +40,18 @@ def test_repeated_continue_network_gives_same_network_and_file(stores: list[Path
     assert made.names == gb.Genesis.load(file).names == CLUB.names
 
 
+def test_continuation_keeps_the_terms_that_it_omits_also_when_repeated(tmp_path: Path) -> None:
+    kept = {"funds": gb.Funds(5, 50), "closes": gb.HALTED, "max_open_orders": 3}
+    owner, store, path = KEYS[0].peer_id, tmp_path / "0.db", tmp_path / "next.network"
+    old = CLUB.changed(markets=[gb.Market("TEA", 2, 1, "cancel-both", **kept)], witnesses=[owner])
+    with closing(LogFile(store, old, owner)) as file:
+        file.append(Write(votes_from=1))
+    terms = old.changed(markets=[gb.Market("TEA", lot_size="0.5"), SOL])
+    made = gb.continue_network(store, path, terms)
+    assert made.markets == (gb.Market("TEA", 2, "0.5", "cancel-both", **kept), SOL)
+    assert gb.continue_network(store, path, terms) == made
+
+
 def test_second_continuation_with_other_markets_overwrites_no_file(
     stores: list[Path],
 ) -> None:
