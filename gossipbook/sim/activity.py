@@ -1,25 +1,24 @@
-"""Records which markets accept orders in all examples of a test, and warns of those that never do.
+"""Records which markets accept orders in all examples of a test, and fails it if one never does.
 
 Empty books are always equal, so such a test passes whatever the peers do. Hypothesis is only looked
 up here, never imported, since it may not be installed.
 """
 
 import sys
-from collections.abc import Sequence
+from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import takewhile
 from traceback import walk_stack
 from types import FrameType
 from typing import Any, Self
 
 from gossipbook.book.events import Accepted, Carried, Event, Rejected, Trade
+from gossipbook.errors import UsageError
 from gossipbook.replica.replica import Replica
-from gossipbook.sim.advice import advise
 
 
 def check_activity(replica: Replica, *, max_examples: int = sys.maxsize) -> None:
     """Count a converged run as an example of the current Hypothesis test, if there is one. The
-    warning comes with the test's last example, or after ``max_examples``.
+    verdict comes with the test's last example, or after ``max_examples``.
     """
     if activity := MarketActivity.of_current_test(max_examples):
         activity.note_history(replica)
@@ -31,7 +30,8 @@ class MarketActivity:
 
     _SUBJECT = "an order"
 
-    def __init__(self, examples: int = 1) -> None:
+    def __init__(self, examples: int = 1, failure: type[Exception] = UsageError) -> None:
+        self._failure = failure
         self.open_markets: set[str] = set()
         self.closed_markets: set[str] = set()
         self._funded_markets: set[str] = set()
@@ -41,12 +41,14 @@ class MarketActivity:
     @classmethod
     def of_current_test(cls, max_examples: int = sys.maxsize) -> Self | None:
         """Return the record that the examples of a Hypothesis test share; None outside one."""
-        hypothesis = sys.modules.get("hypothesis")
-        calls = hypothesis_calls()
-        if hypothesis is None or not calls or not hypothesis.currently_in_test_context():
+        test = current_test()
+        if test is None:
             return None
+        hypothesis = sys.modules["hypothesis"]
         examples = min(hypothesis.settings().max_examples, max_examples)
-        activity: Self = _activities_of(calls[-1]).setdefault(cls, cls(examples))
+        # Hypothesis would repeat and shrink any other exception, which no single example causes.
+        new = cls(0 if test.is_judged_at_end else examples, hypothesis.errors.FailedHealthCheck)
+        activity: Self = test.activities.setdefault(cls, new)
         return activity
 
     def note_history(self, replica: Replica) -> None:
@@ -83,13 +85,37 @@ class MarketActivity:
             for market in sorted(self._unfunded_markets - self._funded_markets)
         ]
 
-    def count_example(self, further_reasons: Sequence[str] = ()) -> None:
-        """Count an example that has passed. If it is the last, warn at the test's own line."""
-        if self._examples_left == 1 and (reasons := [*self.obstacles(), *further_reasons]):
-            packages = (package_of(frame) for frame, _ in walk_stack(sys._getframe()))
-            inner = list(takewhile(lambda name: name in ("gossipbook", "hypothesis"), packages))
-            advise("this test may test nothing: " + "\n".join(reasons), stacklevel=len(inner) + 1)
+    def count_example(self) -> None:
+        """Count an example that has passed. If it is the last, call ``judge``."""
         self._examples_left -= 1
+        if self._examples_left == 0:
+            self.judge()
+
+    def judge(self) -> None:
+        """Fail the test if it may have tested nothing."""
+        if reasons := self._reasons_to_fail():
+            raise self._failure("this test may test nothing: " + "\n".join(reasons))
+
+    def _reasons_to_fail(self) -> list[str]:
+        return self.obstacles()
+
+
+@dataclass(slots=True)
+class SharedByExamples:
+    """What the examples of one Hypothesis test have in common."""
+
+    activities: dict[type, Any] = field(default_factory=dict)
+    is_judged_at_end: bool = False
+    """Whether the caller of Hypothesis judges the activities, so that nobody counts examples."""
+
+
+def current_test() -> SharedByExamples | None:
+    """Return the record of the running Hypothesis test; None outside one."""
+    hypothesis = sys.modules.get("hypothesis")
+    calls = hypothesis_calls()
+    if hypothesis is None or not calls or not hypothesis.currently_in_test_context():
+        return None
+    return _record_of(calls[-1])
 
 
 def hypothesis_calls() -> list[FrameType]:
@@ -102,6 +128,6 @@ def package_of(frame: FrameType) -> str:
 
 
 @lru_cache(maxsize=1)
-def _activities_of(test: FrameType) -> dict[type, Any]:
+def _record_of(test: FrameType) -> SharedByExamples:
     """Identify a test by its outermost call of Hypothesis, which has no hook for a test's start."""
-    return {}
+    return SharedByExamples()

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import inspect
 import traceback
+import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -27,7 +28,6 @@ from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
 from gossipbook.overlay.link import Link
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.advice import advise
 from gossipbook.sim.arrivals import entries_in
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.callbacks import check_callbacks
@@ -36,6 +36,7 @@ from gossipbook.sim.gossiper import HOST, EntryRef, Gossiper
 from gossipbook.sim.scheduler import GOSSIPER, Scheduler
 from gossipbook.sim.shared_state import SharedState, is_library
 from gossipbook.sim.simulated_peer import SimulatedPeer
+from gossipbook.sim.verdicts import require_run
 from gossipbook.util.plain import plain
 
 MAX_RENEWALS = 1_000
@@ -104,7 +105,7 @@ class Gossipers:
             result = action(*arguments)
             self._shared.after_call()
             if result is not None:
-                _check_has_run(result)
+                require_run(result, "it", ", and wait with after()")
         except BaseException as error:
             self._shared.undo()
             if not isinstance(error, Exception):
@@ -120,7 +121,7 @@ class Gossipers:
         name = _name_of(action)
         if name not in self._looping:
             self._looping.add(name)
-            advise(
+            warnings.warn(
                 f"the timer {name} of peer {host.index} has renewed itself {MAX_RENEWALS:,} times "
                 "without delay, so simulated time hardly advances; give after() a period, such as "
                 "0.01",
@@ -348,14 +349,6 @@ def _check_new(gossiper: object) -> None:
         name = type(gossiper).__name__
         raise UsageError(f"gossiper returned a used {name}; return a new one each time")
     check_callbacks(gossiper)
-
-
-def _check_has_run(result: object) -> None:
-    if inspect.iscoroutine(result) or inspect.isgenerator(result):
-        result.close()
-    elif not inspect.isasyncgen(result):
-        return
-    raise UsageError("it would never run; define it without async and yield, and wait with after()")
 
 
 def _name_of(action: object) -> str:

@@ -1,10 +1,13 @@
-"""Interprets the result of a user's check, so that no failure passes unnoticed."""
+"""Interprets the result of a user's check or hook, so that no failure passes unnoticed."""
 
+import inspect
 from collections.abc import Collection, Coroutine, Mapping
 from contextlib import suppress
 
 from gossipbook.errors import UsageError
 from gossipbook.util.plain import plain
+
+_REMEDY = "define it without async and yield"
 
 
 def require_pass(result: object, name: str) -> None:
@@ -24,6 +27,27 @@ def require_pass(result: object, name: str) -> None:
         f"{name} returned a {type(result).__name__}, which is not a verdict; use assert, or "
         "return one bool, such as all(...)"
     )
+
+
+def require_plain(function: object, name: str) -> None:
+    """Raise UsageError unless calling the hook that was given to ``name`` runs its body."""
+    if not callable(function):
+        raise UsageError(f"{name}({function!r}): give a function, without calling it")
+    if (
+        inspect.iscoroutinefunction(function)
+        or inspect.isgeneratorfunction(function)
+        or inspect.isasyncgenfunction(function)
+    ):
+        raise UsageError(f"{name}({function!r}) would never run it; {_REMEDY}")
+
+
+def require_run(result: object, name: str, remedy: str = "") -> None:
+    """Raise UsageError if the hook called ``name`` has returned its work instead of doing it."""
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+    elif not inspect.isasyncgen(result):
+        return
+    raise UsageError(f"{name} would never run; {_REMEDY}{remedy}")
 
 
 def _hides_failure(result: object) -> bool:

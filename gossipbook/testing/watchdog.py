@@ -11,6 +11,7 @@ in another program or in a suspended process does not count.
 import signal
 import sys
 import threading
+import warnings
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -21,7 +22,6 @@ from typing import Any
 from trio.lowlevel import current_clock, currently_ki_protected
 
 from gossipbook.sim.activity import package_of
-from gossipbook.sim.advice import advise
 from gossipbook.testing.activity import current_program, program_line
 from gossipbook.util.printing import print_to_stderr
 
@@ -129,7 +129,10 @@ def _sample_every(interval_s: float) -> None:
 
 def _warn(text: str, frames: Iterable[FrameType]) -> None:
     """Issue a warning that no filter turns into an error, and that pytest does not hold back."""
-    advise(text, stacklevel=1)
+    try:
+        warnings.warn(text, stacklevel=1)
+    except UserWarning as warning:  # a slow machine must not fail a test
+        warnings.showwarning(warning, UserWarning, __file__, 0)
     if capture := _pytest_capture(frames):
         with capture.global_and_fixture_disabled():
             print_to_stderr(f"\nwarning: {text}")

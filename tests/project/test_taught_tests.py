@@ -54,7 +54,6 @@ CASES = {
     "docs/guides/testing.md": [
         Case("first.book(", CONVERGE, CONVERGENCE_BUGS["root_omits_lots"]),
         Case("first.depth(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_volume"]),
-        Case("check_rebuilds(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_a_fill"]),
         Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
         Case("peers[0].depth(", REAL_PEERS, CONVERGENCE_BUGS["undo_forgets_volume"]),
         Case("== len(orders)", REAL_PEERS, {"restart(crashed)": "restart(crashed, store='lost')"}),

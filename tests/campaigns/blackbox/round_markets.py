@@ -6,7 +6,6 @@ around a close. Every bill that any peer has read must equal the ledger.
 
 import random
 import re
-import warnings
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta
@@ -78,12 +77,16 @@ def check_case(case: Case):
     with (
         patch("gossipbook.testing.runner.Player", partial(_MishapPlayer, run)),
         patch("gossipbook.testing.cluster.LiveCluster", cluster_type),
-        warnings.catch_warnings(),
     ):
-        warnings.filterwarnings("ignore", "this test may test nothing")  # a mishap empties a round
         programs = {index: partial(run.program, index) for index in indices}
         testing.run_programs(
-            case.schedule, genesis, programs, check=run.check, seed=case.seed, grace=0
+            case.schedule,
+            genesis,
+            programs,
+            check=run.check,
+            seed=case.seed,
+            grace=0,
+            allow_idle=True,  # a mishap empties a round
         )
     return run.counts + Counter(schedules=1)
 
@@ -240,7 +243,8 @@ class _MishapPlayer(Player):
 
         await self._until(is_closing, 0.1)
         biller = random.randrange(max(1, self._schedule.peers - 1))
-        self._cluster.partition({biller}, one_way=random.random() < 0.3)
+        one_way = random.random() < 0.3 and len(self._cluster.peers) > 1
+        self._cluster.partition({biller}, one_way=one_way)
         await trio.sleep(random.choice((2, 4, 9)))
         self._cluster.heal()
 

@@ -17,7 +17,6 @@ from itertools import count
 from random import Random
 from typing import NamedTuple
 from unittest.mock import patch
-from warnings import catch_warnings, filterwarnings
 
 import trio
 from campaigns.blackbox.bills import biller
@@ -204,8 +203,7 @@ def cases(
     if "sleep" in faults and draw(st.booleans()):
         kinds = ["sleep", *draw(few)]
     genesis = _genesis(16_384, MARKETS, is_open=False)
-    with catch_warnings():
-        filterwarnings("ignore", "the faults .* are never drawn")  # kinds are drawn for any network
+    with patch("gossipbook.testing.strategies.check_possible"):  # kinds are drawn for any network
         schedules = testing.schedules(
             genesis,
             peers=peers,
@@ -517,6 +515,7 @@ def check_case(case: Case) -> Counter[str]:
                 seed=case.seed,
                 store=tap.new_store,
                 rest=case.rests,
+                allow_idle=True,  # a drawn market may be closed, or lack funds
                 **options,
             )
     if case.rests:

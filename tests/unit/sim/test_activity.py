@@ -1,6 +1,6 @@
-"""A property test warns once of a market that accepts no order. Any other warning fails here."""
+"""A property test fails if a market accepts no order."""
 
-import warnings
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -68,13 +68,30 @@ def run_examples(run, *networks, schedule=SCHEDULE):
 
 @pytest.mark.parametrize("run", RUNNERS)
 @pytest.mark.parametrize(("terms", "cause"), OBSTACLES)
-def test_market_without_an_order_is_named_once_and_nothing_raises(run, terms, cause, shown_advice):
-    with warnings.catch_warnings(record=True, action="error") as shown:
+def test_market_without_an_order_fails_the_test_at_its_last_example(run, terms, cause):
+    with pytest.raises(FailedHealthCheck, match=f"this test may test nothing: {cause}") as failure:
         run_examples(run, *[genesis_with(**terms)] * 2)
-    (warning,) = shown
-    assert f"this test may test nothing: {cause}" in str(warning.message)
-    assert "JAM" not in str(warning.message)
-    assert warning.filename == __file__
+    assert "JAM" not in str(failure.value)
+
+
+@pytest.mark.parametrize("run", RUNNERS)
+def test_given_schedules_judges_a_test_with_fewer_schedules_than_examples(run):
+    @testing.given_schedules(st.just(replace(SCHEDULE, seed=1)))
+    def holds(schedule):
+        run(schedule, genesis_with(opens=LATE))
+
+    with pytest.raises(FailedHealthCheck, match="the market TEA was never open"):
+        holds()
+
+
+def test_given_schedules_judges_a_test_only_after_all_runs_of_its_last_example():
+    @settings(max_examples=1)
+    @testing.given_schedules(st.just(replace(SCHEDULE, seed=1)))
+    def holds(schedule):
+        run_schedule(schedule, genesis_with(opens=LATE))
+        run_schedule(schedule, genesis_with())
+
+    holds()
 
 
 @pytest.mark.parametrize("run", RUNNERS)
@@ -113,5 +130,5 @@ def test_machine_names_the_cause_before_hypothesis_gives_up(terms, cause):
     class Idle(ClusterMachine):
         genesis = gb.Genesis("fair", [gb.Market("TEA", **terms)], MEMBERS, witnesses=[])
 
-    with pytest.warns(UserWarning, match=cause), pytest.raises(FailedHealthCheck):
+    with pytest.raises(FailedHealthCheck, match=cause):
         run_state_machine_as_test(Idle, settings=settings(stateful_step_count=3))

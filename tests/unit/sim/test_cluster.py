@@ -105,12 +105,33 @@ def test_partition_replaces_the_previous_one_and_heal_is_idempotent() -> None:
     assert not cluster.is_cut(1, 2)
 
 
-def test_one_way_partition_warns_if_every_peer_is_in_a_group() -> None:
+def test_one_way_partition_is_refused_if_every_peer_is_in_a_group() -> None:
     cluster = cluster_of(3)
-    with pytest.warns(UserWarning, match="one_way has no effect") as shown:
+    with pytest.raises(gb.UsageError, match="one_way has no effect"):
         cluster.partition({0}, {1, 2}, one_way=True)
-    assert shown[0].filename == __file__
-    assert cluster.is_cut(0, 1) and cluster.is_cut(1, 0)
+    assert not cluster.is_cut(0, 1) and "partition" not in cluster.transcript()
+
+
+async def async_hook(*_) -> None:
+    pass
+
+
+def generator_hook(*_):
+    yield
+
+
+@pytest.mark.parametrize("hook", [async_hook, generator_hook, lambda *_: async_hook()])
+@pytest.mark.parametrize("method", ["call_at", "on_message"])
+def test_hook_whose_body_would_never_run_is_refused(method, hook) -> None:
+    cluster = gb.sim.Cluster(GENESIS)
+    with pytest.raises(gb.UsageError, match=f"{method}.* would never run"):
+        getattr(cluster, method)(*[0.1, hook] if method == "call_at" else [hook])
+        cluster.run_for(1)
+
+
+def test_async_action_is_refused_even_if_it_never_falls_due() -> None:
+    with pytest.raises(gb.UsageError, match="without async"):
+        cluster_of(1).call_at(60, async_hook)
 
 
 def test_one_way_partition_drops_messages_in_one_direction_only() -> None:

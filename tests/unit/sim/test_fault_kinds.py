@@ -6,7 +6,7 @@ from support.planted_bugs import find_bug, rate
 
 import gossipbook as gb
 from gossipbook.sim.fault_kinds import SIMULATOR_KINDS
-from gossipbook.sim.replaced_faults import warn_of_replaced_faults
+from gossipbook.sim.replaced_faults import refuse_replaced_faults
 from gossipbook.sim.strategies import ScheduleRun, fault_schedules, make_genesis
 
 GENESIS = make_genesis()
@@ -40,7 +40,7 @@ def test_only_the_chosen_kind_is_drawn(kind):
     @settings(max_examples=8)
     @given(fault_schedules(WITH_WITNESS, faults=[kind]))
     def collect(schedule):
-        warn_of_replaced_faults(schedule, stacklevel=1)
+        refuse_replaced_faults(schedule)
         types.update(type(fault).__name__ for fault in schedule.faults)
         assert schedule.order_count >= 30
         for fault in schedule.faults:
@@ -67,13 +67,13 @@ def test_unknown_kind_is_refused(faults):
 
 
 def test_kinds_that_cannot_occur_are_refused():
-    with pytest.raises(gb.UsageError, match="need witnesses"):
+    with pytest.raises(gb.UsageError, match="never drawn without witnesses"):
         given(fault_schedules(GENESIS, faults=["absence"]))(lambda schedule: None)()
 
 
-def test_impossible_kind_beside_a_possible_one_gets_a_warning():
+def test_impossible_kind_beside_a_possible_one_is_refused():
     test = given(fault_schedules(GENESIS, faults=["crash", "listing"]))(lambda schedule: None)
-    with pytest.warns(UserWarning, match=r"\['listing'\] are never drawn without witnesses"):
+    with pytest.raises(gb.UsageError, match=r"\['listing'\] are never drawn without witnesses"):
         settings(max_examples=1)(test)()
 
 

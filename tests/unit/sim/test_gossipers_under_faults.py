@@ -86,8 +86,8 @@ def test_machine_without_repair_finds_the_missed_entry():
 
 
 @pytest.mark.parametrize("attributes", [{"repair": "no"}, {"repair": 0}, {"gossiper": Once()}])
-def test_machine_warns_of_what_it_cannot_use(attributes):
-    with pytest.warns(UserWarning, match=f"{next(iter(attributes))}="):
+def test_machine_refuses_what_it_cannot_use(attributes):
+    with pytest.raises(gb.UsageError, match=f"{next(iter(attributes))}="):
         type("Mine", (ClusterMachine,), attributes)()
 
 
@@ -129,12 +129,12 @@ def test_machine_leaves_the_members_of_a_subclass_alone(attributes):
     type("Mine", (ClusterMachine,), attributes)().calm()
 
 
-def test_machine_warns_if_its_cluster_type_takes_no_gossiper():
+def test_machine_refuses_a_cluster_type_that_takes_no_gossiper():
     class Mine(ClusterMachine):
         gossiper = Once
 
         def cluster_type(self, genesis, peers, seed, link, witnesses, watched):
             return Cluster(genesis, peers=peers)
 
-    with pytest.warns(UserWarning, match="does not take gossiper"):
+    with pytest.raises(gb.UsageError, match="does not take gossiper"):
         Mine()

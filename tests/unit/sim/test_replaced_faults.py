@@ -1,4 +1,4 @@
-"""A fault that replaces an active one gets a warning, in the simulator and on real peers."""
+"""A fault that replaces an active one is refused, in the simulator and on real peers."""
 
 from functools import partial
 
@@ -8,12 +8,12 @@ from support.scenario import GENESIS
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.sim import faults
-from gossipbook.sim.replaced_faults import warn_of_replaced_faults
+from gossipbook.sim.replaced_faults import refuse_replaced_faults
 from gossipbook.sim.strategies import Begin, End, Schedule, Submit, run_schedule
 
 
 def check(*steps):
-    warn_of_replaced_faults(Schedule(3, steps=steps), stacklevel=1)
+    refuse_replaced_faults(Schedule(3, steps=steps))
 
 
 @pytest.mark.parametrize(
@@ -29,26 +29,26 @@ def check(*steps):
         (faults.Adversary(0, "Forger"), faults.Adversary(0, "Garbage")),
     ],
 )
-def test_warning_names_both_faults_unless_the_first_has_ended(first, second):
+def test_refusal_names_both_faults_unless_the_first_has_ended(first, second):
     check(Begin(first), End(0), Begin(second))
-    with pytest.warns(UserWarning) as caught:
+    with pytest.raises(gb.UsageError) as caught:
         check(Begin(faults.Join()), Begin(first), Begin(second))
-    (warning,) = caught
-    assert f"fault 2, {second!r}, replaces fault 1, {first!r}" in str(warning.message)
+    assert f"fault 2, {second!r}, replaces fault 1, {first!r}" in str(caught.value)
 
 
-def test_faults_of_other_peers_or_kinds_add_up(recwarn):
+def test_faults_of_other_peers_or_kinds_add_up():
     check(*map(Begin, [faults.DiskFull(0), faults.DiskFull(1), faults.ClockOffset(0, 1)]))
-    assert not recwarn
 
 
 @pytest.mark.parametrize("run", [run_schedule, partial(testing.run_programs, programs={})])
-def test_both_runners_warn(run):
-    with pytest.warns(UserWarning, match="replaces fault 0"):
+def test_both_runners_refuse_it(run):
+    with pytest.raises(gb.UsageError, match="replaces fault 0"):
         run(Schedule(1, steps=(Begin(faults.DiskFull(0)),) * 2), GENESIS)
 
 
 def test_steps_that_can_be_read_only_once_are_played():
+    steps = iter([Begin(faults.Join())])
+    assert "peer 1: joins" in testing.run_programs(Schedule(1, steps=steps), GENESIS, {})
     steps = iter([Begin(faults.Join())])
     assert len(run_schedule(Schedule(1, steps=steps), GENESIS).peers) == 2
 

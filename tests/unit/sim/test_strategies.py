@@ -3,7 +3,7 @@
 import datetime
 import re
 import sys
-import warnings
+from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
 from textwrap import indent
@@ -19,11 +19,15 @@ from support.repetition import repeated
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
 from gossipbook.sim import strategies
+from gossipbook.sim.corruption import corrupt
 from gossipbook.sim.strategies import (
     CancelNth,
     ClusterMachine,
     ReplaceNth,
+    RunFor,
     Schedule,
+    ScheduleRun,
+    Submit,
     fault_schedules,
     flows,
     make_genesis,
@@ -317,23 +321,63 @@ def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
         assert re.search(rf"\d%, {label}\n", done.stdout), done.stdout
 
 
-def test_machine_that_sets_peers_is_told_of_peer_count_and_still_runs(shown_advice) -> None:
+def test_machine_that_sets_peers_is_refused() -> None:
     class Five(ClusterMachine):
         peers = 5
 
-    with warnings.catch_warnings(record=True, action="error") as shown:
-        machine = Five()
-    assert len(machine.cluster.peers) == 3
-    assert [str(warning.message) for warning in shown] == [
-        "Five sets peers = 5, which ClusterMachine ignores, so it runs 3; write peer_count = 5"
+    with pytest.raises(gb.UsageError, match="write peer_count = 5"):
+        Five()
+
+
+@pytest.mark.parametrize("setting", [{"config": gb.GossipConfig(fanout=1)}, {"dialable": [0]}])
+def test_machine_refuses_an_argument_of_the_cluster_that_it_does_not_pass_on(setting) -> None:
+    machine = type("Mine", (ClusterMachine,), setting)()
+    with pytest.raises(gb.UsageError, match="which ClusterMachine does not read"):
+        machine.teardown()
+    machine.cluster = gb.sim.Cluster(GENESIS, **setting)
+    machine.teardown()
+
+
+def test_machine_refuses_an_async_bot() -> None:
+    class Mine(ClusterMachine):
+        async def bot_turn(self):
+            pass
+
+    with pytest.raises(gb.UsageError, match="bot_turn would never run"):
+        Mine().play(step=RunFor(1))
+
+
+def test_run_waits_only_for_near_expiries() -> None:
+    symbol = GENESIS.markets[0].symbol
+    orders = [
+        gb.LimitOrder(symbol, "buy", price=life_s, quantity=1, expires=timedelta(seconds=life_s))
+        for life_s in (3, 9, 18, 60)
     ]
+    cluster = run_schedule(Schedule(3, steps=(RunFor(500), Submit(0, tuple(orders)))), GENESIS)
+    assert 18.5 <= cluster.now < 19
+    for peer in cluster.peers:
+        assert [level.price for level in peer.depth(symbol)[0]] == [60]
+
+
+def test_run_fails_after_a_repair_that_no_fault_explains() -> None:
+    order = gb.LimitOrder(GENESIS.markets[0].symbol, "buy", price=9, quantity=5)
+    steps = RunFor(500), Submit(0, (order,)), RunFor(500)
+    run = ScheduleRun(Schedule(3, steps=(*steps, RunFor(20_000))), GENESIS)
+
+    def hidden_bug() -> None:
+        run.cluster.settle(1)
+        corrupt(
+            run.cluster.peers[1].replica.market(order.market).engine, "book", run.cluster.choices
+        )
+
+    run.cluster.call_at(1, hidden_bug)
+    with pytest.raises(AssertionError, match="peer 1 rebuilt an engine"):
+        run.play()
 
 
 @pytest.mark.parametrize("peers", [2, Bundle("peers"), property(lambda self: self.cluster.peers)])
 def test_machine_may_use_the_name_peers_otherwise(peers) -> None:
-    with warnings.catch_warnings(record=True, action="always") as shown:
-        type("Two", (ClusterMachine,), {"peers": peers, "peer_count": 2})()
-    assert shown == []
+    type("Two", (ClusterMachine,), {"peers": peers, "peer_count": 2})()
 
 
 @pytest.mark.parametrize(
@@ -350,13 +394,11 @@ def test_machine_may_use_the_name_peers_otherwise(peers) -> None:
         "cluster_type": type("Own", (gb.sim.Cluster,), {}),
     }.items(),
 )
-def test_machine_warns_of_a_setting_that_is_assigned_too_late(name, value, shown_advice) -> None:
+def test_machine_refuses_a_setting_that_is_assigned_too_late(name, value) -> None:
     machine = ClusterMachine()
     setattr(machine, name, value)
-    with warnings.catch_warnings(record=True, action="error") as shown:
+    with pytest.raises(gb.UsageError, match=f"sets {name} after ClusterMachine.__init__"):
         machine.teardown()
-    (warning,) = shown
-    assert f"sets {name} after ClusterMachine.__init__" in str(warning.message)
 
 
 def test_machine_accepts_settings_that_are_early_or_unchanged() -> None:
@@ -367,9 +409,7 @@ def test_machine_accepts_settings_that_are_early_or_unchanged() -> None:
             self.ticks = (*self.ticks,)
             self.genesis = make_genesis()
 
-    with warnings.catch_warnings(record=True, action="always") as shown:
-        Early().teardown()
-    assert shown == []
+    Early().teardown()
 
 
 def test_machine_applies_an_assigned_link_before_its_next_step() -> None:
@@ -394,10 +434,8 @@ def test_machine_plays_on_a_cluster_that_initialize_assigns() -> None:
             if any(peer.alive and peer.replica.trade_count() for peer in self.cluster.peers):
                 traded_sizes.add(len(self.cluster.peers))
 
-    with warnings.catch_warnings(record=True, action="always") as shown:
-        run_state_machine_as_test(AnySize, settings=settings(short, phases=[Phase.generate]))
+    run_state_machine_as_test(AnySize, settings=settings(short, phases=[Phase.generate]))
     assert traded_sizes and traded_sizes <= {4, 5}
-    assert not [warning for warning in shown if "ignored" in str(warning.message)]
 
 
 @pytest.mark.long

@@ -1,8 +1,7 @@
-"""A test that has tested nothing warns once. Any other warning fails these tests."""
+"""A test that has tested nothing fails."""
 
 import threading
 import time
-import warnings
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -10,6 +9,7 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from hypothesis.errors import FailedHealthCheck
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -36,24 +36,24 @@ def run_examples(*schedules):
 
 
 @pytest.mark.long
-def test_each_test_without_an_accepted_order_warns_once_at_its_own_line():
-    with pytest.warns(UserWarning, match="no program had an order accepted") as caught:
-        for middle in (FULL, CALM, FULL):
-            run_examples(FULL, middle, FULL)
-    assert [warning.filename for warning in caught] == [__file__] * 2
+def test_each_test_without_an_accepted_order_fails():
+    for _ in range(2):
+        with pytest.raises(FailedHealthCheck, match="no program had an order accepted"):
+            run_examples(FULL, FULL, FULL)
+        run_examples(FULL, CALM, FULL)
 
 
-@pytest.mark.long
-def test_warning_is_only_shown_where_warnings_are_errors(shown_advice):
-    with warnings.catch_warnings(record=True, action="error") as shown:
-        run_examples(FULL, FULL)
-    (warning,) = shown
-    assert "no program had an order accepted" in str(warning.message)
+def test_program_that_only_reads_passes_if_that_is_allowed():
+    programs = {0: lambda _: trio.sleep(0)}
+    with pytest.raises(gb.UsageError, match="pass allow_idle=True") as failure:
+        testing.run_programs(CALM, GENESIS, programs)
+    assert "the program returns" in failure.value.__notes__[0]
+    testing.run_programs(CALM, GENESIS, programs, allow_idle=True)
 
 
-def test_single_run_without_an_order_warns_only_if_it_has_no_faults():
+def test_single_run_without_an_order_fails_only_if_it_has_no_faults():
     assert "WriteRolledBack" in testing.run_programs(FULL, GENESIS, {0: buyer})
-    with pytest.warns(UserWarning, match="no program had an order accepted"):
+    with pytest.raises(gb.UsageError, match="no program had an order accepted"):
         testing.run_programs(CALM, GENESIS, {0: lambda _: trio.sleep(0)})
 
 
@@ -66,18 +66,18 @@ def test_only_a_market_that_was_never_open_is_named():
         await trio.sleep(3)
         await peer.submit(limit())
 
-    with pytest.warns(UserWarning, match="nothing: the market TWO was never open"):
+    with pytest.raises(gb.UsageError, match="nothing: the market TWO was never open"):
         testing.run_programs(testing.Schedule(1, witnesses=1), genesis, {0: program})
 
 
-def test_wait_for_a_thread_is_named_in_a_warning_or_in_the_failure():
+def test_wait_for_a_thread_is_named_in_the_failure():
     released = threading.Event()
 
     async def pricer(peer):
         await trio.to_thread.run_sync(released.wait, abandon_on_cancel=True)
 
     try:
-        with pytest.warns(UserWarning, match="peer 1 was waiting for a thread in pricer"):
+        with pytest.raises(gb.UsageError, match="peer 1 was waiting for a thread in pricer"):
             testing.run_programs(CALM, GENESIS, {0: buyer, 1: pricer})
         with pytest.raises(AssertionError, match=r"Possible cause: .* a thread in pricer"):
             testing.run_programs(CALM, GENESIS, {1: pricer}, check=lambda _: False)
@@ -95,5 +95,7 @@ def test_wait_for_the_real_clock_is_named_unless_the_program_has_traded():
         await buyer(peer)
         await paced(peer)
 
-    with pytest.warns(UserWarning, match="nothing: the program at peer 1 .* real clock in paced"):
+    with pytest.raises(
+        gb.UsageError, match=r"nothing: the program at peer 1 .* real clock in paced"
+    ):
         testing.run_programs(CALM, GENESIS, {0: trader, 1: paced})

@@ -22,10 +22,48 @@ FOUNDERS = [keypair(number).peer_id for number in (1, 2)]
 CLUB = GENESIS.changed(members=FOUNDERS, witnesses=FOUNDERS)
 
 
-async def test_one_way_partition_warns_if_every_peer_is_in_a_group():
+async def test_one_way_partition_is_refused_if_every_peer_is_in_a_group():
     async with testing.open_cluster(GENESIS, 2) as cluster:
-        with pytest.warns(UserWarning, match="one_way has no effect"):
+        with pytest.raises(gb.UsageError, match="one_way has no effect"):
             cluster.partition({0}, {1}, one_way=True)
+
+
+async def failing_clean_up(peer):
+    try:
+        await trio.sleep_forever()
+    finally:
+        with trio.move_on_after(10, shield=True):
+            await peer.cancel_orders("NONE")
+
+
+@pytest.mark.parametrize("is_asleep", [False, True])
+async def test_end_of_the_block_raises_the_error_of_a_clean_up(is_asleep):
+    with pytest.raises(gb.UnknownMarket):
+        async with testing.open_cluster(GENESIS, 2, programs={0: failing_clean_up}) as cluster:
+            await trio.sleep(1)
+            if is_asleep:
+                cluster.sleep(0)
+
+
+async def test_clean_up_after_a_crash_or_a_failed_block_raises_nothing():
+    programs = dict.fromkeys([0, 1], failing_clean_up)
+    with pytest.raises(KeyError):
+        async with testing.open_cluster(GENESIS, 2, programs=programs) as cluster:
+            await trio.sleep(1)
+            await cluster.crash(0)
+            raise KeyError
+
+
+async def test_end_of_the_block_waits_a_bounded_time_for_a_clean_up():
+    async def program(peer):
+        with trio.CancelScope(shield=True):
+            await trio.sleep(1)
+            await peer.submit(limit(), retry=True)
+
+    with pytest.raises(gb.NotConverged, match=r"peers \[0\] still run 600 s after"):
+        async with testing.open_cluster(GENESIS, 1, programs={0: program}) as cluster:
+            await trio.sleep(0.5)
+            cluster.set_store_failing(0, True)
 
 
 @pytest.mark.parametrize("store", ["memory", "sqlite"])

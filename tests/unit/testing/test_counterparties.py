@@ -33,10 +33,12 @@ def schedule_of(*steps):
     return testing.Schedule(3, gb.Link(), (0.001, 0.001), (0, 0), steps, witnesses=1)
 
 
-def run(program, *steps, genesis=GENESIS):
+def run(program, *steps, genesis=GENESIS, **options):
     """Run a program at peer 0. Return the converged peers."""
     peers = []
-    testing.run_programs(schedule_of(*steps), genesis, {0: program}, check=peers.extend, grace=1)
+    testing.run_programs(
+        schedule_of(*steps), genesis, {0: program}, check=peers.extend, grace=1, **options
+    )
     return peers
 
 
@@ -276,14 +278,13 @@ def test_partitioned_counterparty_trades_on_its_stale_book():
     assert peers[1].entry_count == 3 and fills(peers[0]) == []
 
 
-@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_race_leaves_an_invalid_command_to_fail_as_usual():
     async def program(peer):
         for invalid in ("text", gb.MarketOrder("NONE", "buy", quantity=1), [limit(), None]):
             with pytest.raises(gb.UsageError):
                 await peer.submit(invalid)
 
-    assert run(program, RaceProgram())[0].entry_count == 0
+    assert run(program, RaceProgram(), allow_idle=True)[0].entry_count == 0
 
 
 def test_submit_moves_to_the_next_counterparty_or_waits_for_one():

@@ -104,10 +104,9 @@ def test_peers_converge_with_a_program_that_never_stops_trading():
     assert len(peers[0].trades("ONE", final=True)) == peers[2].entry_count > 20
 
 
-@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
     steps = Submit(0, (limit(), limit())), Submit(1, (limit(),)), Submit(0, (CancelNth(0),))
-    peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)})
+    peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)}, allow_idle=True)
     assert [len(peer.orders()) for peer in peers] == [1, 0, 0]
 
 

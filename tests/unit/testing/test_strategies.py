@@ -142,23 +142,22 @@ def test_schedules_contain_overlapping_faults(kinds, inner, outer):
     assert overlaps(find(strategy, overlaps, settings=settings(SEARCH, phases=[Phase.generate])))
 
 
-@pytest.mark.long
-def test_fault_kinds_that_need_witnesses_are_omitted_without_witnesses():
-    with pytest.warns(UserWarning, match="never drawn"):
-        schedules = drawn(10, faults=["absence", "membership", "listing"])
-    assert not any(schedule.faults for schedule in schedules)
-
-
 @pytest.mark.parametrize(
-    ("kind", "peers", "witnesses"), [("lost_store", 3, 3), ("absence", 4, 0), ("partition", 1, 1)]
+    ("kind", "peers", "witnesses"),
+    [
+        ("lost_store", 3, 3),
+        ("absence", 4, 0),
+        ("membership", 4, 0),
+        ("listing", 4, 0),
+        ("partition", 1, 1),
+    ],
 )
-def test_kind_that_cannot_occur_gets_a_warning_only_if_it_was_chosen(kind, peers, witnesses):
+def test_kind_that_cannot_occur_is_refused_only_if_it_was_chosen(kind, peers, witnesses):
     schedules = partial(testing.schedules, GENESIS, peers=peers, witnesses=witnesses)
     schedules()
     schedules(faults=testing.FAULT_KINDS)
-    with pytest.warns(UserWarning, match=rf"\['{kind}'\] are never drawn") as caught:
+    with pytest.raises(gb.UsageError, match=rf"\['{kind}'\] are never drawn"):
         schedules(faults=["crash", kind])
-    assert caught[0].filename == __file__
 
 
 @pytest.mark.long

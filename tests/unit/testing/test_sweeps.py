@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.aim import Aim
-from gossipbook.sim.replaced_faults import warn_of_replaced_faults
+from gossipbook.sim.replaced_faults import refuse_replaced_faults
 from gossipbook.testing import Begin, End, RunFor, TradeWithProgram
 from gossipbook.testing.builder import Network
 from gossipbook.testing.order_flow import OrderFlow
@@ -53,7 +53,7 @@ def test_chosen_kind_strikes_the_programs_peer_and_ends(kind):
     schedules = sweeps([kind], spare_programs=False, count=20)
     assert {type(fault).__name__ for fault in faults_of(schedules)} == TYPES[kind]
     for schedule in schedules:
-        warn_of_replaced_faults(schedule, stacklevel=1)
+        refuse_replaced_faults(schedule)
         assert all(2 in fault.struck for fault in schedule.faults if fault.struck)
         ends = [step for step in schedule.steps if isinstance(step, End)]
         assert len(ends) == len([fault for fault in schedule.faults if fault.lasts])

@@ -39,7 +39,6 @@ async def test_long_timeline_omits_only_routine_lines_from_its_middle():
         ("quoted at", (10,), "a message that cannot be formatted (TypeError), from bot"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_log_records_of_a_program_are_unchanged(message, arguments, shown):
     records = []
     logger = logging.Logger("bot")  # pytest's handlers raise on a bad format
@@ -49,7 +48,7 @@ def test_log_records_of_a_program_are_unchanged(message, arguments, shown):
         logger.warning(message, *arguments)
         records.append(logging.makeLogRecord(vars(records[0])))
 
-    timeline = testing.run_programs(SCHEDULE, GENESIS, {1: program}, grace=0)
+    timeline = testing.run_programs(SCHEDULE, GENESIS, {1: program}, grace=0, allow_idle=True)
     assert [(record.msg, record.args) for record in records] == [(message, arguments)] * 2
     assert f"peer 1: logs: {shown}\n" in timeline
 

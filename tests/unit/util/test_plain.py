@@ -138,6 +138,7 @@ def schedules(call):
         seed=1,
         store="memory",
         grace=1,
+        allow_idle=True,
         deadline=200,
         rest=True,
     )
@@ -336,13 +337,11 @@ def as_numpy(value):
 @pytest.mark.long
 @pytest.mark.parametrize("convert", [as_enum, as_numpy])
 @pytest.mark.parametrize("script", SCRIPTS)
-@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_other_types_give_the_same_results_and_are_not_stored(script, convert):
     assert run(script, convert).results == run(script, None).results
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:this test may test nothing")
 def test_scripts_pass_every_public_number_and_string():
     exempt = set(" ".join(EXEMPT.values()).split())
     expected = {
