@@ -97,7 +97,8 @@ async def test_peer_with_a_stale_store_does_not_misreport_a_replaced_order():
 @pytest.mark.long
 @pytest.mark.parametrize("later", ["taker still rests", "self-trades are allowed"])
 async def test_self_trade_in_a_gap_is_not_shown_as_an_expiry(later):
-    genesis = SMALL.changed(markets=[gb.Market("ONE", self_trade="cancel-resting")])
+    genesis = GENESIS.changed(markets=[gb.Market("ONE", self_trade="cancel-resting")])
+    genesis = with_witness_terms(genesis, checkpoint_every=SMALL.checkpoint_every)
     async with testing.open_cluster(genesis, 3, witnesses=1) as cluster:
         witness, relay, member = cluster.peers
         order = gb.LimitOrder("ONE", "sell", price=100, quantity=1, expires=timedelta(seconds=10))

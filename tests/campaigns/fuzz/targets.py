@@ -24,6 +24,7 @@ from campaigns.fuzz.draws import Draws
 from reference.approvals import meaning_of
 from reference.authors import GENESIS
 from support.approvals import decoded_meaning
+from support.geneses import with_witness_terms
 
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
@@ -178,10 +179,9 @@ def genesis(data: bytes) -> None:
         members,
         found.start,
         witnesses=found.witnesses[::-1],
-        quorum=found.quorum,
-        checkpoint_every=found.checkpoint_every,
         continues=found.continues,
     )
+    again = with_witness_terms(again, quorum=found.quorum, checkpoint_every=found.checkpoint_every)
     assert again.network_id == found.network_id, "one network has two ids"
 
 

@@ -623,7 +623,8 @@ def test_upgrade_succeeds_with_ten_thousand_positions() -> None:
     in each market."""
     symbols = [f"M{number:02}" for number in range(100)]
     markets = [*map(gb.Market, symbols), *GENESIS.markets]
-    cluster = LateCluster(GENESIS.changed(markets=markets))
+    genesis = gb.Genesis(GENESIS.name, markets)
+    cluster = LateCluster(with_witness_terms(genesis, checkpoint_every=GENESIS.checkpoint_every))
     authors = [TestAuthor(number, cluster.genesis) for number in range(100)]
     indexes = [cluster.genesis.market_index(symbol) for symbol in symbols]
     link = next(link for link, other in cluster.links_of(MEMBER) if other == 0)

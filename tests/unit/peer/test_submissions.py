@@ -184,9 +184,8 @@ async def test_retry_ends_when_the_peer_closes():
 
 @pytest.mark.long
 async def test_receipts_waits_for_the_outcomes_that_closed_during_an_absence():
-    async with testing.open_cluster(
-        replace(GENESIS, checkpoint_every=8), 2, witnesses=1
-    ) as cluster:
+    genesis = GENESIS.changed(witnesses=[testing.peer_key(0)], checkpoint_every=8)
+    async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         host, bot = cluster.peers
         await host.place(limit("sell"))
         receipt = await bot.submit(limit("buy"), client_id=1)

@@ -10,6 +10,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.payload import Placement
+from gossipbook.continuation import migration
 from gossipbook.genesis import ms_at
 from gossipbook.signing import own_log
 from gossipbook.signing.round_cap import capped
@@ -213,7 +214,11 @@ async def test_order_that_is_retried_until_the_next_round_does_not_trade_in_it()
 
 @pytest.mark.long
 @pytest.mark.parametrize("history", ["unsealed", "sealed", "expired"])
-def test_repeated_call_matches_its_order_after_a_continuation_without_that_close(history):
+def test_repeated_call_matches_its_order_after_a_continuation_without_that_close(
+    history, monkeypatch
+):
+    """Until 0.15, a continuation dropped the close that its terms omitted."""
+    monkeypatch.setattr(migration, "with_omitted_terms", lambda terms, _present: terms)
     genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=at(8))])
     cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1, seed=1)
     cluster.run_for(1)

@@ -62,7 +62,8 @@ def networks(call):
     call(gb.ListMarket, TEA, clear=["funds"])
     call(gb.Name, KEYPAIR.peer_id, "ann")
     members = {"ann": KEYPAIR.peer_id}
-    genesis = call(gb.Genesis, "x", [market], members, 7, 3, quorum="majority", checkpoint_every=9)
+    terms = {"witnesses": [KEYPAIR.peer_id], "quorum": "majority", "checkpoint_every": 9}
+    genesis = call(gb.Genesis, "x", [market], members, 7, 3, **terms)
     call(genesis.encode)
     for method in (genesis.lists, genesis.market, genesis.market_index, genesis.revision_of):
         call(method, "TEA")
