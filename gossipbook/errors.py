@@ -101,9 +101,9 @@ class IdentityForked(GossipbookError):
 class ClockError(GossipbookError):
     """Nothing was signed, because of a clock problem.
 
-    There are four causes: the local clock has just jumped, as after a sleep; a clock is or was
-    ahead; the local clock is more than 60 s behind most peers; or the network's start time has not
-    been reached.
+    There are five causes: the local clock has just jumped, as after a sleep; it is not set; a clock
+    is or was ahead; the local clock is more than 60 s behind most peers, or behind the only other
+    one; or the network's start time has not been reached.
     """
 
 

@@ -57,8 +57,8 @@ def _tie(peer: PeerView) -> str | None:
         return None
     return (
         f"this machine's clock is {describe_offset(-tie_us)} another peer's, and no majority "
-        "decides between them, so the witnesses may keep the wrong time: set whichever is wrong "
-        "(NTP)"
+        "decides between them, so the witnesses may stall or keep the wrong time: set whichever "
+        "is wrong (NTP)"
     )
 
 

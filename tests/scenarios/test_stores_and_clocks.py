@@ -226,7 +226,7 @@ def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
     is_sealed = len(cluster.genesis.witnesses) > 0  # sealed entries apply regardless of our clock
     assert cluster.peers[1].replica.delivery.held_count == (0 if is_sealed else 20)
     assert bool(cluster.peers[1].commands("ONE")) == is_sealed
-    with pytest.raises(gb.ClockError, match=r"300\.0 s behind most peers"):
+    with pytest.raises(gb.ClockError, match=r"300\.0 s behind the other peers"):
         cluster.submit(1, limit())
     cluster.set_clock_offset(1, 0)
     cluster.run_for(15)
@@ -237,13 +237,16 @@ def test_peer_holds_back_entries_while_its_clock_is_minutes_behind() -> None:
 
 
 @pytest.mark.parametrize(
-    ("peers", "offset_s", "is_refused"), [(3, -61, True), (3, -59, False), (2, -61, False)]
+    ("peers", "offset_s", "is_refused"),
+    [(3, -61, True), (3, -59, False), (2, -61, True), (2, -59, False)],
 )
 def test_peer_refuses_to_sign_if_its_clock_is_far_behind_the_majority(
     peers: int, offset_s: int, is_refused: bool
 ) -> None:
-    """With only two clocks, neither is a majority."""
+    """Of only two clocks, the later counts as the majority, except at a witness."""
     cluster = cluster_of(peers)
+    if peers == 2 and cluster.peers[1].peer_id in cluster.genesis.witnesses:
+        is_refused = False
     cluster.set_clock_offset(1, offset_s)
     cluster.run_for(15)
     pending = cluster.submit_nowait(1, limit())

@@ -36,9 +36,8 @@ def test_false_offers_move_no_time_past_the_honest_clocks(case):
 
 @pytest.mark.parametrize(("extreme", "by_s"), [(max, 55), (min, -55)])
 def test_peer_that_takes_the_extreme_offer_is_found(monkeypatch, extreme, by_s):
-    def extreme_offset_us(estimate, *, witness_links, **_):
-        offers_us = [link.offer.offset_us or 0 for link in witness_links]
-        return extreme([estimate.offset_us, *offers_us])
+    def extreme_offset_us(estimate, *, offers_us, **_):
+        return extreme([estimate.offset_us, *offers_us.values()])
 
     monkeypatch.setattr(clock_sync, "agreed_offset_us", extreme_offset_us)
     play(Case(1, acts=(Misoffer(by_s=0),))).check()

@@ -153,9 +153,7 @@ def check_clocks(drawn: Clocks, seed: int) -> None:
 
 @pytest.mark.long
 @given(st.integers(-8_000, 8_000), st.integers(0, 999))
-def test_two_peers_each_correct_half_their_clock_offset_up_to_500_ms(
-    apart_ms: int, seed: int
-) -> None:
+def test_two_peers_meet_halfway_or_500_ms_before_the_later_clock(apart_ms: int, seed: int) -> None:
     cluster = cluster_of(2, seed=seed, link=gb.sim.Link(latency=(0.005, 0.005)))
     cluster.set_clock_offset(1, apart_ms / 1_000)
     cluster.run_for(12)  # the latest eight pings count
@@ -163,9 +161,9 @@ def test_two_peers_each_correct_half_their_clock_offset_up_to_500_ms(
     for peer in (first, second):
         cluster.settle(peer.index)
     true_ms = (cluster.epoch_us + cluster.now_us) // 1_000
-    moved_ms = max(-500, min(500, apart_ms / 2))
-    assert first.running.local_ms - true_ms == pytest.approx(moved_ms, abs=2)
-    assert second.running.local_ms - true_ms == pytest.approx(apart_ms - moved_ms, abs=2)
+    common_ms = max(apart_ms / 2, max(0, apart_ms) - 500)
+    assert first.running.local_ms - true_ms == pytest.approx(common_ms, abs=2)
+    assert second.running.local_ms - true_ms == pytest.approx(common_ms, abs=2)
     for _ in range(2):
         for peer in (first, second):
             cluster.submit(peer.index, limit())

@@ -11,7 +11,7 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from gossipbook.overlay.link import ClockOffset
 from gossipbook.overlay.pings import OFFER_PONGS, Pings, Pong
-from gossipbook.overlay.witness_time import Estimate, agreed_offset_us
+from gossipbook.overlay.witness_time import Estimate, agreed_offset_us, offer_in_reach_us
 from gossipbook.services import health
 
 S = 1_000_000
@@ -25,20 +25,22 @@ def measured(offset_s, round_trip_s=0):
     return clock
 
 
-def agreed_s(offers_s, *, quorum, estimate_s=0, members_s=(), is_witness=True, round_trip_s=0):
+def agreed_s(
+    offers_s, *, quorum, absent=0, estimate_s=0, members_s=(), is_witness=True, round_trip_s=0
+):
     """Return the time of a peer whose witnesses' machines have the clocks that they offer."""
-    links = [
-        SimpleNamespace(peer_id=key, clock=measured(offer_s), offer=measured(offer_s, round_trip_s))
-        for key, offer_s in enumerate(offers_s)
-    ]
+    estimate = Estimate(estimate_s * S)
+    links = [SimpleNamespace(offer=measured(offer_s, round_trip_s)) for offer_s in offers_s]
+    offers_us = dict(enumerate(offer_in_reach_us(link, estimate) for link in links))
+    witnesses = range(len(offers_s) + absent + (1 if is_witness else 0))
     offset_us = agreed_offset_us(
-        Estimate(estimate_s * S),
-        witness_links=links,
+        estimate,
+        offers_us={key: offer_us for key, offer_us in offers_us.items() if offer_us is not None},
         clocks_us={key: seconds * S for key, seconds in enumerate([*offers_s, *members_s])},
-        quorum=quorum,
+        membership=SimpleNamespace(witnesses=witnesses, quorum=quorum),
         is_witness=is_witness,
     )
-    return None if offset_us is None else offset_us / S
+    return offset_us / S
 
 
 @pytest.mark.parametrize(
@@ -48,12 +50,14 @@ def agreed_s(offers_s, *, quorum, estimate_s=0, members_s=(), is_witness=True, r
         pytest.param([-5, -9], {"quorum": 2}, -5, id="also if it is earlier"),
         pytest.param([-5, 5, 9], {"quorum": 3}, 5, id="the later of two middle ones"),
         pytest.param([5], {"quorum": 2}, 5, id="a pair alone keeps the later"),
+        pytest.param([5], {"quorum": 2, "absent": 1}, 0, id="two of three do not"),
+        pytest.param([0, 5, 5], {"quorum": 3, "absent": 1}, 0, id="nor do four of five"),
         pytest.param([5], {"quorum": 2, "is_witness": False}, 0, id="a member does not"),
         pytest.param([-5], {"quorum": 2}, 0, id="and never the earlier"),
         pytest.param([50], {"quorum": 2, "members_s": [3]}, 3, id="one link passes no other"),
         pytest.param([-9], {"quorum": 3, "is_witness": False}, 0, id="missing offers are ours"),
         pytest.param([-9, -9], {"quorum": 3, "is_witness": False}, -9, id="most of a quorum"),
-        pytest.param([61, 70], {"quorum": 2}, None, id="out of reach"),
+        pytest.param([61, 70], {"quorum": 2}, 0, id="out of reach"),
         pytest.param([5, 5], {"quorum": 2, "round_trip_s": 4}, 3, id="a slow link weakens"),
     ],
 )
@@ -76,8 +80,7 @@ def test_one_liar_stays_within_the_honest_clocks(
     members_s = members_s if honest_s else others_s
     terms = {"estimate_s": estimate_s, "members_s": members_s, "is_witness": is_witness}
     time_s = agreed_s([lie_s, *honest_s], quorum=quorum, **terms)
-    if time_s is not None:
-        assert min(estimate_s, *others_s) <= time_s <= max(0, estimate_s, *others_s)
+    assert min(estimate_s, *others_s) <= time_s <= max(0, estimate_s, *others_s)
 
 
 def market(clocks_s, witnesses, quorum="two-thirds", **options):
@@ -118,6 +121,66 @@ def errors_s(cluster):
 def test_witnesses_with_different_estimates_finalize_at_once(clocks_s, options):
     cluster = market(clocks_s, 2, **options)
     assert all(becomes_final(cluster, index, within_s=2) for index in (0, 1))
+
+
+TRIANGLE = [(0, 1), (0, 2), (1, 2)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("clocks_s", "witnesses", "restarted", "topology"),
+    [
+        pytest.param([0, 0, 45], 3, [1], None, id="one of three"),
+        pytest.param([0, 0, -45], 3, [1], None, id="beside a slow one"),
+        pytest.param([0, 0, 0, 45, 45], 5, [1, 2], None, id="two of five"),
+        pytest.param([0, 0, 45, 45], 3, [1], [*TRIANGLE, (2, 3)], id="the last link leads"),
+        pytest.param([15, 0, -15], 3, [1], TRIANGLE[:2], id="a spoke of a fast hub"),
+        pytest.param(
+            [0, 0, 45, 45, 45], 3, [1], [*TRIANGLE, (2, 3), (2, 4)], id="one has fast neighbours"
+        ),
+    ],
+)
+def test_restart_of_right_witnesses_neither_moves_the_time_nor_stalls(
+    clocks_s, witnesses, restarted, topology
+):
+    cluster = market(clocks_s, witnesses, "majority", topology=topology)
+    for change in (cluster.leave, cluster.restart):
+        for index in restarted:
+            change(index)
+        for _ in range(40):
+            cluster.run_for(0.1)
+            assert abs(errors_s(cluster)[0]) < 1
+        assert becomes_final(cluster, 0, within_s=4)
+        assert abs(seal_error_s(cluster)) < 5
+
+
+def seal_error_s(cluster):
+    true_ms = (cluster.epoch_us + cluster.now_us) / 1e3
+    return (cluster.peers[0].replica.sealed.time_ms - true_ms) / 1e3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cause", ["both restart", "the holdover ends"])
+def test_two_of_three_witnesses_that_disagree_stall_until_the_third_returns(cause):
+    cluster = market([0, 0, 45], 3, "majority")
+    cluster.leave(1)
+    if cause == "both restart":
+        for change in (cluster.leave, cluster.restart):
+            change(0)
+            change(2)
+    cluster.run_for(10 if cause == "both restart" else 615)
+    receipt = cluster.submit(0, BID)
+    cluster.run_for(15)
+    assert not cluster.peers[0].is_final(receipt) and abs(errors_s(cluster)[0]) < 1
+    assert all("clock" in health.warnings(cluster.peers[index]) for index in (0, 2))
+    cluster.restart(1)
+    cluster.run_for(15)
+    assert cluster.peers[0].is_final(receipt) and seal_error_s(cluster) < 1
+
+
+def test_witnesses_that_are_all_outvoted_seal_nothing():
+    cluster = market([3_600, 3_600, 0, 0, 0], 2)
+    assert not becomes_final(cluster, 2, within_s=3)
 
 
 def test_time_does_not_step_back_when_fast_members_leave():

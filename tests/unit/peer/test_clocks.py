@@ -12,6 +12,7 @@ from support.trio_peers import at_address, drain_events
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
 pytestmark = virtual_time
@@ -131,3 +132,33 @@ async def test_submit_raises_clock_error_while_an_own_entry_is_future_dated() ->
         await trio.sleep(3)
         await peer.submit(limit())
         assert other.order(first.order_id) is not None
+
+
+UNDATED = gb.Genesis("without a start", [gb.Market("TEA")])
+BID = gb.LimitOrder("TEA", "buy", price=10, quantity=1)
+
+
+@pytest.mark.parametrize("boot_s", [0, 1_500_000_000], ids=["1970", "2017"])
+async def test_lone_peer_signs_nothing_until_the_system_clock_is_set(monkeypatch, boot_s):
+    monkeypatch.setattr("gossipbook.util.clocks.VIRTUAL_EPOCH_S", boot_s)
+    async with gb.open_peer(UNDATED, gb.Keypair.generate()) as peer:
+        with pytest.raises(gb.ClockError, match="clock is not set"):
+            await peer.submit(BID)
+        assert trio.current_time() < 2
+        monkeypatch.setattr("gossipbook.util.clocks.VIRTUAL_EPOCH_S", 1_800_000_000)
+        await peer.submit(BID)
+        assert peer.now().year == 2027
+
+
+async def test_own_clock_may_begin_at_zero():
+    async with gb.open_peer(UNDATED, gb.Keypair.generate(), clock=trio.current_time) as peer:
+        await peer.submit(BID)
+        assert peer.now().year == 1970
+
+
+async def test_clock_of_a_test_cluster_can_be_unset():
+    async with testing.open_cluster(UNDATED, 1) as cluster:
+        cluster.set_clock_offset(0, -1_700_000_000)
+        await trio.sleep(5)
+        with pytest.raises(gb.ClockError, match="clock is not set"):
+            await cluster.peers[0].submit(BID)

@@ -54,6 +54,14 @@ def test_clock_error_before_network_start_gives_start_time() -> None:
     assert "begins at 2026-01-01 00:00:00 UTC, and it is 2025-12-31 23:00:00 UTC" in str(error)
 
 
+def test_unset_clock_refuses_at_once() -> None:
+    harness = Harness()
+    harness.own.submit(Submit(1, (buy(1),)), 0)
+    batch, ((_, error),) = harness.own.take_batch(Instant(0, 946_684_800_000_000))
+    assert batch is None and isinstance(error, ClockError)
+    assert "clock is not set: it shows 2000-01-01 00:00:00 UTC" in str(error)
+
+
 def test_submission_waits_for_a_slow_clock_only_within_its_timeout() -> None:
     timeout_ms = GossipConfig().confirm_timeout_us // 1_000
     for too_early_ms, outcome in ((0, "signed"), (1, "waits"), (7_200_000, "refused")):

@@ -141,7 +141,7 @@ async def test_peer_with_a_slow_clock_refuses_orders_with_status_503() -> None:
         await until(lambda: "behind most" in (carol.submit_obstacle or ""), "clocks are compared")
         response = await client.post("/api/orders", json=ORDER)
         assert (response.status_code, response.json()["error"]) == (503, "ClockError")
-        assert "behind most peers' clocks" in (await get(client, "/api/peer"))["obstacle"]
+        assert "behind the other peers'" in (await get(client, "/api/peer"))["obstacle"]
         assert carol.entry_count == 0
 
 
