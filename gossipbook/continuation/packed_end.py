@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice
 
-from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.level import Key
 from gossipbook.identity import PeerId
@@ -26,7 +26,6 @@ from gossipbook.replica.history.pruned import MAX_CLOSED
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.sealed import CheckpointInterval
-from gossipbook.replica.trade_sums import NOTHING, add_totals
 from gossipbook.util.progress import Progress, tracked
 
 SPARE_CALLS = 4_096

@@ -10,7 +10,7 @@ segment, and the next engine takes over the book as at a checkpoint::
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 
-from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.events import Event, OrderStatus
 from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.level import Key
@@ -36,7 +36,6 @@ from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.summary import MarketSummary
 from gossipbook.replica.retained import RetainedHistory
-from gossipbook.replica.trade_sums import NOTHING, add_totals
 
 
 class PackedHistory(MarketHistory):

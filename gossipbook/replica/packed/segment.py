@@ -13,7 +13,7 @@ from itertools import accumulate
 from operator import itemgetter, sub
 from typing import Any, NamedTuple
 
-from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.accounts import NOTHING, AuthorTotals
 from gossipbook.book.events import Event, Fill, OrderStatus, Trade
 from gossipbook.book.handoff import Results
 from gossipbook.book.level import Key
@@ -35,7 +35,6 @@ from gossipbook.replica.packed.rows import (
     unpack,
     unpack_rows,
 )
-from gossipbook.replica.trade_sums import NOTHING
 
 RESTING = 2
 """The fate of an order that rests after a segment. That of a closed one is the last bit of its

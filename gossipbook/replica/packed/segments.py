@@ -8,7 +8,7 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from gossipbook.book.accounts import AuthorTotals
+from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
@@ -19,7 +19,6 @@ from gossipbook.replica.market import CorruptHistory, UnsealedPast
 from gossipbook.replica.packed.rows import Row, pack, play, unpack
 from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
 from gossipbook.replica.packed.windows import Windows
-from gossipbook.replica.trade_sums import NOTHING, add_totals
 
 _NO_SNAPSHOT = pack(b"")
 
