@@ -11,8 +11,6 @@ Ann's store is seeded with signed entries of one command each, dated ten to a se
 
 Running peers must end each stage with equal books. A full run takes long, so each stage prints its
 measures.
-
-Nothing here completes a running replay, so each proceeds in steps, as beside a program's reads.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ class _Stories:
 
     async def _long_history(self, network: _Network) -> None:
         """Ann and Bob trade apart, and heal. Then laptops return, each with one old order."""
-        keys = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(3 * self._tries)]
+        keys = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(2 * self._tries)]
         laptops = [await network.start(key) for key in keys]
         for laptop in laptops:
             await laptop.submit(crossing_order(self._random))
@@ -104,8 +104,6 @@ class _Stories:
                 ann.subscribe("TEA", history=False),
                 self._measure_replay("late_subscribed", ann),
             ):
-                await network.fetch(ann, laptops.pop())
-            async with self._measure_replay("completed", ann), _polling_entry_count(ann):
                 await network.fetch(ann, laptops.pop())
         async with self._measure("subscribe"), ann.subscribe("TEA"):
             pass
@@ -252,27 +250,9 @@ class _Network:
 
     async def fetch(self, peer: gb.Peer, source: gb.Peer) -> None:
         """Let ``peer`` fetch and match the entries of ``source``, which then stops."""
-        entry_count = peer.entry_count + source.entry_count
+        entry_count = peer.replica.entry_count + source.replica.entry_count
         source.join(peer.address or "")
         while peer.replica.entry_count < entry_count:
             await trio.sleep(POLL_S)
         await self.stop(source)
         peer.depth("TEA")
-
-
-@asynccontextmanager
-async def _polling_entry_count(peer: gb.Peer) -> AsyncIterator[None]:
-    """Poll a read that completes a replay. The clock runs meanwhile, so that a poll meets it."""
-    clock = trio.lowlevel.current_clock()
-    assert isinstance(clock, MockClock)
-
-    async def poll() -> None:
-        while peer.entry_count:
-            await trio.sleep(POLL_S)
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(poll)
-        clock.rate = 1
-        yield
-        clock.rate = 0
-        nursery.cancel_scope.cancel()

@@ -13,7 +13,7 @@ Modules, in reading order::
     history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py
     an author's open orders   resting_orders.py, final_orders.py
     what a rollback changes   journal.py, tentative.py, undone.py, differences.py, rollbacks.py
-    Merkle roots              digest.py, book_trees.py, scrubber.py
+    Merkle roots              digest.py, book_trees.py, account_tree.py, scrubber.py
     checkpoints               checkpointed_state.py, snapshot.py, carry_over.py
     replay in bounded memory  handoff.py, streaming.py
 """

@@ -80,10 +80,12 @@ class BookTrees:
             successor._digested = 0
 
 
-def digest_of_dump(symbol: str, dump: Dump, totals: Totals, results: bytes) -> MarketDigest:
+def digest_of_dump(
+    symbol: str, dump: Dump, totals: Totals, results: bytes, accounts: bytes
+) -> MarketDigest:
     """Compute a market's Merkle digest from `dump`, an earlier copy of its resting orders."""
     book, hasher = OrderBook(), BookHasher()
     book.load(dump)
     bids, asks = book.halves
     hasher.refresh(book, (set(bids.ranks), set(asks.ranks)), (), {})
-    return market_digest(symbol, *hasher.snapshots(), totals, results)
+    return market_digest(symbol, *hasher.snapshots(), totals, results, accounts)

@@ -1,14 +1,17 @@
 """What an engine exchanges with the keeper of older history, so that it holds only new commands.
 
 At a checkpoint, a market forgets its closed orders and outcomes. Elsewhere it must not: a late
-cancel is rejected for another reason, and the root covers every outcome. So the next engine gets a
-`Past`. The `Results` of the previous one are all that its queries need besides its commands.
+cancel is rejected for another reason, and the root covers every outcome and position. So the next
+engine gets a `Past`. The `Results` of the previous one are all that its queries need besides its
+commands.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.level import Key
+from gossipbook.identity import PeerId
 
 
 class Past(NamedTuple):
@@ -17,6 +20,8 @@ class Past(NamedTuple):
     outcomes: bytes = b""
     closed_state: Callable[[Key], int | None] = lambda key: None
     """Returns the state of an order that has closed (`carry_over.States`), or None."""
+    traded: Mapping[PeerId, AuthorTotals] = {}
+    """Each author's trade totals. This is the keeper's own table, so that digests cover it."""
 
 
 class Results(NamedTuple):

@@ -3,14 +3,15 @@
 A `StreamingMarket` gives the same trades, totals and digest as a `MatchingEngine` with the same
 commands, but supports neither rollback nor history queries. After each batch of commands, it
 replaces its engine with one that has only the resting orders. The states of closed orders go to
-`ClosedOrderStore`, which may store them on disk. Only the book, one byte per command and the
-current batch stay in memory.
+`ClosedOrderStore`, which may store them on disk. Only the book, the accounts, one byte per
+command and the current batch stay in memory.
 """
 
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from gossipbook.book.digest import MarketDigest, market_digest, outcomes_digest
+from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
+from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Trade
 from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
@@ -59,6 +60,7 @@ class StreamingMarket:
         self._batch_size = batch_size
         self._engine = MatchingEngine(market, begin=begin)
         self._outcomes = bytearray()
+        self._traded: dict[PeerId, AuthorTotals] = {}
 
     def apply(
         self, key: Key, instruction: Instruction, time_ms: int, not_before_ms: int = 0
@@ -78,10 +80,11 @@ class StreamingMarket:
                 self.apply(key, cancel, time_ms)
 
     def prune(self) -> None:
-        """Prune the closed orders and outcomes, as a peer does at a checkpoint."""
+        """Prune the closed orders, outcomes and trade totals, as a peer does at a checkpoint."""
         self._rotate_engine()
         self._closed_orders.clear()
         self._outcomes.clear()
+        self._traded.clear()
 
     def snapshot(self) -> bytes:
         """Return the market's snapshot, as stored in a checkpoint."""
@@ -112,9 +115,8 @@ class StreamingMarket:
     def finish(self) -> MarketDigest:
         """Emit the remaining trades, and return the market's digest."""
         self._rotate_engine()
-        digest = self._engine.digest()
-        outcomes = outcomes_digest(self._outcomes)
-        return market_digest(self._market.symbol, digest.bids, digest.asks, self.totals, outcomes)
+        self._engine.past = Past(bytes(self._outcomes), self._closed_orders.get, self._traded)
+        return self._engine.digest()
 
     def _rotate_engine(self) -> None:
         engine = self._engine
@@ -122,6 +124,8 @@ class StreamingMarket:
             self._on_trades(engine.trades())
         self._closed_orders.put(engine.closed_orders())
         self._outcomes += engine.outcome_codes()
+        for author, totals in engine.all_totals().items():
+            self._traded[author] = add_totals(self._traded.get(author, NOTHING), totals)
         self._engine = engine.successor()
         self._engine.past = Past(closed_state=self._closed_orders.get)
         engine.retire()

@@ -18,7 +18,6 @@ A deep replay of packed history (``replica/packed``) runs from a timer, one shor
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.events import Divergence, ForkProven
 from gossipbook.framework.write_queue import WriteQueue
-from gossipbook.replica.market import Update
 
 LONGEST_HOLD_US = 60_000_000
 """The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The
@@ -97,18 +96,8 @@ class ApplyScheduler(Component):
     def _step_replay(self) -> None:
         replica, outbox = self._replica, self._outbox
         assert replica.packer is not None, "only packed history is replayed in steps"
-        self._after_replay(replica.packer.step(replica.moment(outbox.now_us, outbox.local_ms)))
-
-    def finish_replays(self) -> None:
-        """Complete the deep replays that are running in steps."""
-        replica, outbox = self._replica, self._outbox
-        if replica.packer is not None and replica.packer.is_replaying:
-            moment = replica.moment(outbox.now_us, outbox.local_ms)
-            self._after_replay(replica.packer.finish_replays(moment))
-
-    def _after_replay(self, updates: list[Update]) -> None:
-        for update in updates:
-            self._outbox.emit(update)
+        for update in replica.packer.step(replica.moment(outbox.now_us, outbox.local_ms)):
+            outbox.emit(update)
         self._after_matching()
         self.expire_orders()
 

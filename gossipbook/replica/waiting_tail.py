@@ -5,6 +5,8 @@ checkpoint. One that waits for its seal is matched exactly once. To the markets,
 simply one that has not arrived. ``framework/apply_scheduler.py`` decides how long it waits.
 """
 
+from collections.abc import Iterator
+
 from gossipbook.log.entry import Entry, EntryId
 
 
@@ -29,9 +31,12 @@ class WaitingTail:
         self.command_count -= command_count
         return True
 
+    def __iter__(self) -> Iterator[Entry]:
+        return (entry for entry, _ in self._entries.values())
+
     def take_all(self) -> list[Entry]:
         """Remove and return all entries."""
-        entries = [entry for entry, _ in self._entries.values()]
+        entries = list(self)
         self._entries = {}
         self.command_count = 0
         return entries

@@ -11,6 +11,7 @@ from gossipbook.book.streaming import ClosedOrderStore, StreamingMarket
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.sealed import CheckpointInterval
+from gossipbook.storage.legacy_tapes import with_legacy_root
 from gossipbook.storage.tape import TapeReader, TapeSeal
 
 
@@ -76,7 +77,11 @@ class TapeMarkets:
                 self._checkpoint()
 
     def finish(self) -> list[MarketDigest]:
-        """Pass the remaining trades to ``on_trades``, and return the digest of each market."""
+        """Pass the remaining trades to ``on_trades``, and return the digest of each market, with
+        the root of the tape's version.
+        """
+        if self._tape.has_legacy_root:
+            return [with_legacy_root(market.finish(), market.snapshot()) for market in self.markets]
         return [market.finish() for market in self.markets]
 
     @property

@@ -34,6 +34,7 @@ from gossipbook.genesis import EPOCH, Market
 from gossipbook.randomness import SeededRandom
 
 Key = tuple[bytes, int, int]
+ZERO_KEY = bytes(32)
 ISSUER = b"pays out the endowment of a replaced key"
 
 
@@ -510,7 +511,34 @@ class NaiveMarket:
         parts.append(self.cancelled.to_bytes(16, "big"))
         codes = bytes(_outcome_code(events[0]) for events in self.events[self.counted_from :])
         parts.append(_hash("gossipbook/1 outcomes", codes))
-        return _hash("gossipbook/1 market", *parts)
+        return _hash("gossipbook/1 market", *parts, naive_root(self._account_leaves()))
+
+    def _account_leaves(self) -> dict[bytes, bytes]:
+        tick, lot = Fraction(self.market.tick_size), Fraction(self.market.lot_size)
+
+        def in_units(funds: Amounts | None) -> list[int]:
+            return [int(funds.cash / tick / lot), int(funds.quantity / lot)] if funds else [0, 0]
+
+        rows = {key[0]: [0] * 4 for key in self.statuses}
+        for author in [*(self.market.funds or ()), *self.retired, *self.draws_on]:
+            rows[author or ZERO_KEY] = [0] * 4
+        for giver, receiver, _ in self.transfers:
+            rows |= {author: [0] * 4 for author in (giver, receiver) if author != ISSUER}
+        for events in self.events[self.counted_from :]:
+            for trade in [event for event in events if isinstance(event, Trade)]:
+                lots, ticks = Fraction(trade.quantity) / lot, Fraction(trade.price) / tick
+                for side, author in enumerate((trade.buyer, trade.seller)):
+                    rows[author][side] += int(lots)
+                    rows[author][2 + side] += int(lots * ticks)
+        default = [0] * 4 + in_units(self.available(ZERO_KEY))
+        rows = {author: row + in_units(self.available(author)) for author, row in rows.items()}
+        rows = {author: row for author, row in rows.items() if row != default}
+        if self.market.funds:
+            rows[ZERO_KEY] = default
+        return {
+            author: _hash("gossipbook/1 account", *[n.to_bytes(32, signed=True) for n in row])
+            for author, row in rows.items()
+        }
 
 
 REJECTIONS = [
@@ -537,7 +565,11 @@ def _outcome_code(event: Event) -> int:
 
 
 def _level_digest(price: int, queue: list[NaiveOrder]) -> bytes:
-    records = [order.key[0] + pack(">QHQ", *order.key[1:], order.remaining) for order in queue]
+    records = [
+        order.key[0]
+        + pack(">QHQBQ", *order.key[1:], order.remaining, 3 * order.post_only, order.expires_ms)
+        for order in queue
+    ]
     header = pack(">QQ", price, len(queue))
     if len(queue) <= 64:
         return _hash("gossipbook/1 level", header, *records)

@@ -3,9 +3,11 @@ program sees, and a deep replay hides no entry that the peer has reported.
 """
 
 from contextlib import asynccontextmanager
+from itertools import permutations
 
 import pytest
 import trio
+from reference.authors import TestAuthor, sell
 from support.old_peers import (
     GENESIS,
     PACE_S,
@@ -25,6 +27,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
+from gossipbook.log.clock import hlc_at
 from gossipbook.peer.wait_causes import WaitCauses
 from gossipbook.services import metrics
 from gossipbook.services.web import subjects
@@ -66,21 +69,59 @@ async def late_order_on_its_way():
 
 # ---------------------------------------------------------------- one rule for reads
 
-REPORTS_OF_ARRIVAL = {
-    "entry_count": lambda peer: peer.entry_count,
-    "frontier_root": lambda peer: peer.frontier_root,
-    "links": lambda peer: peer.links(),
-    "proofs": lambda peer: peer.proofs(),
-    "statistics": lambda peer: peer.statistics(),
-}
+
+def triple_of(peer, order=("root", "frontier_root", "entry_count")):
+    return {name: getattr(peer, name) for name in order}
 
 
-@pytest.mark.parametrize("report", REPORTS_OF_ARRIVAL)
-async def test_report_of_arrived_entries_completes_a_running_replay(report):
-    async with late_order_on_its_way() as (ann, _, late), replay_held_at(ann):
-        assert ann.order(late.order_id) is None
-        REPORTS_OF_ARRIVAL[report](ann)
-        assert ann.order(late.order_id).state == "filled"
+@pytest.mark.parametrize("order", [*permutations(["root", "frontier_root", "entry_count"])])
+async def test_roots_and_count_describe_the_same_entries_in_any_order_of_reading(order):
+    async with late_order_on_its_way() as (ann, bob, _):
+        before = triple_of(ann)
+        async with replay_held_at(ann):
+            assert triple_of(ann, order) == before and is_replaying(ann)
+        await gb.wait_until_equal([ann, bob])
+        after = triple_of(ann, order)
+        assert after == triple_of(bob) and after["entry_count"] == TRADES + 2
+        assert all(after[name] != before[name] for name in order)
+
+
+async def test_entry_that_becomes_due_between_two_reads_waits_for_the_next_step():
+    async with open_named("ann") as ann:
+        await trade(ann, TRADES)
+        hlc = hlc_at(ann.running.local_ms + 40_000)
+        entry = TestAuthor(2, ann.genesis).write(sell(500), hlc=hlc)
+        ann.replica.add([entry], local_ms=ann.running.local_ms)
+        before = triple_of(ann)
+        assert (before["entry_count"], ann.statistics().held_back_entries) == (TRADES, 1)
+        trio.lowlevel.current_clock().jump(60)
+        assert triple_of(ann) == before
+        await trio.sleep(1)
+        assert ann.entry_count == TRADES + 1 and ann.root != before["root"]
+
+
+async def test_links_proofs_and_statistics_never_complete_a_replay():
+    async with late_order_on_its_way() as (ann, _, _), replay_held_at(ann):
+        assert (len(ann.links()), ann.proofs(), ann.statistics().entries) == (1, [], TRADES + 1)
+        assert is_replaying(ann)
+
+
+@pytest.mark.parametrize("command", ["wait equal", f"wait entries {TRADES + 2}"])
+async def test_prompt_waits_for_a_replay(command):
+    async def wait_and_read():
+        await Session(ann).answer(command)
+        states.append(ann.order(late.order_id).state)
+
+    states = []
+    async with (
+        late_order_on_its_way() as (ann, _, late),
+        trio.open_nursery() as nursery,
+        replay_held_at(ann),
+    ):
+        nursery.start_soon(wait_and_read)
+        await trio.sleep(WHILE_S)
+        assert is_replaying(ann) and not states
+    assert states == ["filled"]
 
 
 async def test_reads_of_the_books_never_complete_a_replay():
@@ -99,7 +140,7 @@ def books_of(peer):
 
 async def test_page_metrics_and_prompt_never_complete_a_replay():
     async with late_order_on_its_way() as (ann, _, _), replay_held_at(ann):
-        assert subjects.describe(ann)["entries"] == TRADES + 2
+        assert subjects.describe(ann)["entries"] == TRADES + 1
         subjects.describe_market(ann, "TEA")
         assert [*metrics.families(metrics.read(ann))]
         assert (await Session(ann).answer("status")).lines
@@ -174,9 +215,13 @@ async def test_fork_is_announced_once_the_books_lack_its_void_orders():
                     async for event in events:
                         assert not isinstance(event, gb.ForkProven)
                 assert ann.order(void.order_id).state == "open"
+                assert (ann.proofs(), ann.entry_count) == ([], TRADES + 1)
+                with_void_order = ann.frontier_root
             while not isinstance(await anext(events), gb.ForkProven):
                 pass
             assert ann.order(void.order_id) is None
+            assert (len(ann.proofs()), ann.entry_count) == (1, TRADES)
+            assert ann.frontier_root != with_void_order
 
 
 async def test_joiner_has_the_whole_history_once_it_is_caught_up():

@@ -266,7 +266,8 @@ def test_future_dated_entries_are_held_back_until_their_timestamp() -> None:
     cluster.heal()
     cluster.run_for(40)
     for peer in cluster.peers[:2]:
-        assert peer.entry_count == 1, "the entry is in the log"
+        assert peer.replica.entry_count == 1, "the entry is in the log"
+        assert peer.entry_count == 0
         assert peer.replica.delivery.held_count == 1
         assert peer.commands("ONE") == [], "the entry is not applied yet"
     cluster.run_for(dated_s - cluster.now - 0.4)  # 0.25 s is the tolerance

@@ -32,7 +32,7 @@ class Edit(NamedTuple):
 
 def _omit_lots_from_roots(monkeypatch) -> None:
     pack = digest._pack_order
-    monkeypatch.setattr(digest, "_pack_order", lambda *fields: pack(*fields[:-1], 0))
+    monkeypatch.setattr(digest, "_pack_order", lambda *fields: pack(*fields[:3], 0, *fields[4:]))
 
 
 def _skip_repair(condition: str) -> Edit:

@@ -60,7 +60,7 @@ def segment_count(peer: gb.Peer, market: str = "TEA") -> int:
 @asynccontextmanager
 async def replay_held_at(peer: gb.Peer) -> AsyncIterator[None]:
     """Wait until a replay runs at this peer. During the block, the steps of all replays take time
-    and achieve nothing, as if the history were very long. A read can still complete one.
+    and achieve nothing, as if the history were very long.
     """
     after = Outbox.after
 

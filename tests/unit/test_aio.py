@@ -694,6 +694,7 @@ async def test_peer_crash_is_logged_once_and_raised_by_every_later_call(
 ) -> None:
     async with aio.open_peer(GENESIS, keypair(1)) as peer:
         await peer.submit(limit())
+        assert await peer.entry_count() == 1
         await crash(peer)
         depths = set()
         for call in (peer.root, peer.root, lambda: peer.submit(limit()), peer.events().__aenter__):

@@ -45,7 +45,7 @@ async def test_reads_apply_all_received_entries_first() -> None:
     """Without subscribers, pending entries would otherwise be applied only after 100 ms."""
     async with linked_peers(2) as (alice, bob):
         await alice.submit(limit("sell", 100, 2))
-        await until(lambda: bob.entry_count == 1, "bob has it")
+        await until(lambda: bob.replica.entry_count == 1, "bob has it")
         assert bob.replica.has_pending_work
         (ask,) = bob.book("ONE").asks
         assert (ask.price, ask.quantity) == (100, 2)
@@ -58,7 +58,7 @@ async def test_reads_apply_all_received_entries_first() -> None:
         ):
             length = alice.entry_count
             await alice.submit(limit())
-            await until(lambda length=length: bob.entry_count > length, "bob has that, too")
+            await until(lambda length=length: bob.replica.entry_count > length, "bob has that, too")
             assert bob.replica.has_pending_work
             read()
             assert not bob.replica.has_pending_work
@@ -175,7 +175,7 @@ async def future_dated_entry(network: gb.MemoryNetwork, alice: gb.Peer, _: trio.
     author.write(hlc=round((VIRTUAL_EPOCH_S + 20) * 1_000) << 16)
     async with raw_connection(network, 8, dial="0") as sender:
         await sender.send(News((encode_run(author.entries),)))
-        await until(lambda: alice.entry_count == 1, "alice holds it")
+        await until(lambda: alice.replica.entry_count == 1, "alice holds it")
     assert alice.statistics().held_back_entries == 1
 
 
@@ -206,7 +206,7 @@ async def test_peers_compare_unequal_while_their_entries_or_books_differ(disturb
         network.heal()
         with trio.fail_after(60):
             await gb.wait_until_equal([alice, bob])
-        assert alice.entry_count == bob.entry_count == 1
+        assert alice.replica.entry_count == bob.replica.entry_count == 1
 
 
 @pytest.mark.long

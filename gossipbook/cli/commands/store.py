@@ -158,7 +158,7 @@ def _require_new(output: str) -> None:
 def _record(peer: StoredPeer, output: str, progress: Progress) -> None:
     held = inspection.held_back_entries(peer)
     merged = tracked(
-        progress, inspection.merged_entries(peer), "writing the tape", peer.entry_count
+        progress, inspection.merged_entries(peer), "writing the tape", inspection.entry_count(peer)
     )
     entries = (entry for entry in merged if entry.id not in held)
     seals, first = peer.final_seals, inspection.first_checkpoint(peer)

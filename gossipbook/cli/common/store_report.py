@@ -103,7 +103,7 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
         "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
         "unsealed": inspection.unsealed_entry_count(peer),
         "fork_proofs": len(peer.proofs()),
-        "frontier_root": peer.frontier_root.hex(),
+        "frontier_root": inspection.frontier_root(peer).hex(),
         "book_root": peer.root.hex(),
     }
 

@@ -28,9 +28,9 @@ simulations are deterministic.
 class Damage(NamedTuple):
     """The first difference between a market's state and a replay of its entries.
 
-    ``side`` and ``price_ticks`` are None if only the history differs; ``price_ticks`` alone is None
-    if only a cached hash of that side differs. ``ours`` is the Merkle root of the live state, and
-    ``right`` that of the replay.
+    ``side`` and ``price_ticks`` are None if only the history or an account differs; ``price_ticks``
+    alone is None if only a cached hash of that side differs. ``ours`` is the Merkle root of the
+    live state, and ``right`` that of the replay.
     """
 
     side: str | None

@@ -104,6 +104,9 @@ class Packer:
         self._markets.append(LateChanges(history, free_undo=self._settings.free_undo))
         return history
 
+    def late_changes(self, live: MarketReplica) -> LateChanges:
+        return self._markets[live.index]
+
     def _no_segments(self, live: MarketReplica) -> Segments:
         return Segments(live.revision.market, owner=self._owner, windows=self.windows)
 
@@ -231,13 +234,6 @@ class Packer:
             return []
         self._waiting[late] = self._waiting.pop(late)
         return [update for update in self._step(late, moment) if update is not None]
-
-    def finish_replays(self, moment: Moment) -> list[Update]:
-        """Complete the running replays, and merge what has come too late for them."""
-        updates: list[Update | None] = []
-        for late in [late for late in self._waiting if late.is_replaying]:
-            updates += self._replay(late, moment, at_once=True)
-        return [update for update in updates if update is not None]
 
     def _replay(self, late: LateChanges, moment: Moment, *, at_once: bool) -> list[Update | None]:
         updates: list[Update | None] = []

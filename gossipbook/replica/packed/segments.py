@@ -73,7 +73,7 @@ class Segments:
 
     @property
     def _past(self) -> Past:
-        return Past(self._outcomes, self._closed_state)
+        return Past(self._outcomes, self._closed_state, self.traded)
 
     def size_after(self, engine: MatchingEngine) -> int:
         """Return the size for a segment that begins where this engine does."""

@@ -149,7 +149,7 @@ def describe(peer: Peer) -> Fields:
     return {
         **peer_fields(peer),
         "markets": _summaries_of(peer).at(peer.genesis.markets, now),
-        "entries": inspection.entry_count(peer),
+        "entries": peer.entry_count,
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
         "obstacle": peer.submit_obstacle,
@@ -160,7 +160,7 @@ def describe(peer: Peer) -> Fields:
         "reachability": reachability_fields(peer),
         "links": [
             {name: exact(value) for name, value in link_fields(peer, link).items() if name in LINK}
-            for link in inspection.links(peer)
+            for link in peer.links()
         ],
         "unreachable": [
             {"peer_id": key.hex(), "name": peer.all_names.get(key)}

@@ -316,7 +316,7 @@ class Side(PeerView):
         self._carry_out(self.protocol.apply_now(self.now()))
 
     def _finish_replays(self) -> None:
-        self._carry_out(self.protocol.finish_replays(self.now()))
+        self._carry_out(self.protocol.apply_now(self.now(), at_once=True))
 
     def fire(self) -> None:
         if self.protocol._outbox._due_us.get("replay", inf) <= self.harness.now_us:

@@ -42,6 +42,7 @@ def test_mark_means_what_it_meant_to_the_release(stage, recorded, tmp_path):
 
 @virtual_time
 @pytest.mark.parametrize("folder", ["alice", *STAGES])
+@pytest.mark.usefixtures("legacy_roots")
 async def test_key_continues_its_log_beside_a_peer_that_holds_it(folder, recorded, tmp_path):
     network = gb.MemoryNetwork(link=gb.Link(latency=0.1), seed=1)
     async with (

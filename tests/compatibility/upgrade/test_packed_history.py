@@ -13,6 +13,7 @@ from compatibility.upgrade.packed.against_model import DiffersFromModel
 from compatibility.upgrade.packed.against_release import DiffersFromRelease
 from compatibility.upgrade.packed.play import play
 from compatibility.upgrade.packed.stories import draw_story
+from support.legacy_roots import use_legacy_roots
 
 pytestmark = pytest.mark.long
 
@@ -45,18 +46,26 @@ SEED_BY_FAULT = {
 each_fault = pytest.mark.parametrize("plant", SEED_BY_FAULT)
 
 
+def play_against_both(seed: int, old) -> Counter[str]:
+    """Play a story twice, since the model has today's roots, and the release the earlier ones."""
+    counts = play(draw_story(seed), release=None)
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        use_legacy_roots(monkeypatch)
+        return counts | play(draw_story(seed), release=old, with_model=False)
+
+
 def missing(counts: Counter[str], *labels: str) -> list[str]:
     return [label for label in labels if not counts[label]]
 
 
 @pytest.mark.parametrize("seed", AT_ONCE_SEEDS)
 def test_replays_at_once_give_the_same_updates_and_reads(seed, old):
-    assert not missing(play(draw_story(seed), release=old), *INCIDENTS)
+    assert not missing(play_against_both(seed, old), *INCIDENTS)
 
 
 @pytest.mark.parametrize("seed", INTERLEAVED_SEEDS)
 def test_interleaved_replays_keep_prefixes_and_end_with_the_same_reads(seed, old):
-    assert not missing(play(draw_story(seed), release=old), *INCIDENTS, *INTERLEAVINGS)
+    assert not missing(play_against_both(seed, old), *INCIDENTS, *INTERLEAVINGS)
 
 
 @pytest.mark.soak
@@ -64,11 +73,12 @@ def test_interleaved_replays_keep_prefixes_and_end_with_the_same_reads(seed, old
 def test_further_stories_have_the_same_results(first, old):
     counts = Counter[str]()
     for seed in range(first, first + FURTHER_SEEDS.step):
-        counts += play(draw_story(seed), release=old)
+        counts += play_against_both(seed, old)
     assert not missing(counts, *INCIDENTS, *INTERLEAVINGS)
 
 
 @each_fault
+@pytest.mark.usefixtures("legacy_roots")
 def test_comparison_with_0_15_catches_a_planted_fault(plant, old, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(DiffersFromRelease):

@@ -14,6 +14,7 @@ from support import message_examples as examples
 from support.protocol_driver import Peer, outputs_of, sent_messages
 
 from gossipbook.book.digest import (
+    account_digest,
     book_root,
     flat_digest,
     market_digest,
@@ -21,7 +22,7 @@ from gossipbook.book.digest import (
     outcomes_digest,
     queue_digest,
 )
-from gossipbook.book.order_types import GTC, IOC
+from gossipbook.book.order_types import GTC, IOC, POST_ONLY
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import (
     BUY,
@@ -63,7 +64,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_hex_block_is_parsed() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 103
+    assert len(BLOCKS) == PAGE.count("```hex ") == 105
 
 
 def test_example_keys_derive_from_their_seeds() -> None:
@@ -297,13 +298,13 @@ def test_empty_tape_round_trips() -> None:
     hashed = [b"\x13gossipbook/1 market", BLOCKS["empty.hash"] * 2, bytes(88)]
     nothing = blake3(b"\x15gossipbook/1 outcomes").digest()
     markets = [
-        blake3(hashed[0] + symbol + hashed[1] + hashed[2] + nothing).digest()
+        blake3(hashed[0] + symbol + hashed[1] + hashed[2] + nothing + BLOCKS["empty.hash"]).digest()
         for symbol in (b"AAA", b"BBB")
     ]
     root = blake3(b"\x11gossipbook/1 book" + b"".join(markets)).digest()
     frames = [BLOCKS["genesis"], b"", cbor2.dumps([0, root])]
     expected_frames = b"".join([len(frame).to_bytes(4) + frame for frame in frames])
-    assert BLOCKS["tape"] == b"gossipbook tape 4\n" + expected_frames
+    assert BLOCKS["tape"] == b"gossipbook tape 5\n" + expected_frames
     reader = TapeReader(io.BytesIO(BLOCKS["tape"]))
     assert list(reader.read()) == [] and reader.end == (0, root) and reader.genesis == GENESIS
     file = io.BytesIO()
@@ -433,17 +434,28 @@ def test_frontier_root_matches_vector() -> None:
 
 
 def test_book_digests_match_vectors() -> None:
-    records = [order_record((ALICE, 0, 0), 5), order_record((BOB, 3, 1), 7)]
-    assert all(len(record) == 50 for record in records)
+    records = [
+        order_record((ALICE, 0, 0), 5, GTC, 0),
+        order_record((BOB, 3, 1), 7, POST_ONLY, 1_767_225_660_000),
+    ]
+    assert all(len(record) == 59 for record in records)
     assert flat_digest(100, records) == BLOCKS["level.hash"]
     assert BLOCKS["order"] == b"\x12gossipbook/1 order" + records[0]
     assert queue_digest(100, 65, b"\xcc" * 32) == BLOCKS["queue.hash"]
     bids, nothing = MerkleTree(8), MerkleTree(8)
     bids.set((100).to_bytes(8), BLOCKS["level.hash"])
+    assert account_digest((12, 12, 1_200, 1_200), (0, 0)) == BLOCKS["account.hash"]
+    accounts = MerkleTree(32)
+    accounts.set(ALICE, BLOCKS["account.hash"])
     market = market_digest(
-        "AAA", bids, nothing, Totals(9, 2, 1, 12, 1_200, 4), BLOCKS["outcomes.hash"]
+        "AAA",
+        bids,
+        nothing,
+        Totals(9, 2, 1, 12, 1_200, 4),
+        BLOCKS["outcomes.hash"],
+        accounts.root(),
     )
-    quiet = market_digest("BBB", nothing, nothing, NO_TOTALS, outcomes_digest(b""))
+    quiet = market_digest("BBB", nothing, nothing, NO_TOTALS, outcomes_digest(b""), EMPTY_ROOT)
     assert outcomes_digest(bytes([0] * 8 + [21])) == BLOCKS["outcomes.hash"]
     assert market.root == BLOCKS["market.hash"]
     assert book_root([market, quiet]) == BLOCKS["book.hash"]

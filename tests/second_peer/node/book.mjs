@@ -177,7 +177,28 @@ class Market {
   root() {
     const outcomes = Buffer.from(this.outcomes.map(({ outcome }) => outcome));
     const sums = this.sums().map((value, i) => pack(value, SUM_WIDTHS[i]));
-    return H("market", this.symbol, this.sides.map(sideRoot), sums, H("outcomes", outcomes));
+    const history = [...sums, H("outcomes", outcomes), this.accountsRoot()];
+    return H("market", this.symbol, this.sides.map(sideRoot), history);
+  }
+
+  accountsRoot() {
+    const row = (author) => {
+      const traded = [0n, 0n, 0n, 0n];
+      for (const { taker, maker, price, lots } of this.trades) {
+        for (const order of [taker, maker].filter((o) => o.author === author)) {
+          traded[order.side] += lots;
+          traded[2n + order.side] += lots * price;
+        }
+      }
+      const funds = [BUY, SELL].map((side) => this.available({ author, side }));
+      const amounts = [...traded, ...(this.hasFunds ? funds : [0n, 0n])];
+      return join(...amounts.map((amount) => pack(BigInt.asUintN(256, amount), 32)));
+    };
+    const usual = row(hex(ZERO));
+    const authors = new Set([...this.funds.keys(), ...this.sides.flat().map((o) => o.author)]);
+    const leaves = [...authors].filter((author) => !row(author).equals(usual));
+    if (this.hasFunds) leaves.push(hex(ZERO));
+    return merkle(leaves.map((author) => [author, H("account", row(author))]));
   }
 
   /** The market in the form of section 21. An author without a name is given by its key. */
@@ -191,7 +212,8 @@ class Market {
 }
 
 function sideRoot(orders) {
-  const record = (o) => join(unhex(o.author), pack(o.seq, 8), pack(o.index, 2), pack(o.lots, 8));
+  const id = (o) => [unhex(o.author), pack(o.seq, 8), pack(o.index, 2)];
+  const record = (o) => join(...id(o), pack(o.lots, 8), pack(o.tif, 1), pack(o.expires ?? 0, 8));
   const digest = (price) => {
     const queue = orders.filter((o) => o.price === price);
     const prefix = [pack(price, 8), pack(queue.length, 8)];

@@ -6,7 +6,7 @@ from gossipbook.book.digest import BookHasher, book_root, encode_totals
 from gossipbook.book.level import RestingOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import OrderBook
-from gossipbook.book.order_types import GTC
+from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.genesis import Market
@@ -28,7 +28,9 @@ def test_market_root_matches_hand_computed_hash():
     engine = MatchingEngine(Market("BTC-USD", "0.01", "0.0001"))
     engine.apply((A, 0, 0), Placement(0, BUY, price=0x11, quantity=5, order_type=GTC))
     engine.apply((B, 7, 2), Placement(0, BUY, price=0x12, quantity=6, order_type=GTC))
-    engine.apply((A, 1, 0), Placement(0, BUY, price=0x11, quantity=9, order_type=GTC))
+    engine.apply(
+        (A, 1, 0), Placement(0, BUY, price=0x11, quantity=9, order_type=POST_ONLY, expires_ms=77)
+    )
     engine.apply(
         (B, 8, 0), Placement(0, SELL, price=0x12, quantity=4, order_type=GTC)
     )  # trades 4 at 0x12
@@ -36,11 +38,11 @@ def test_market_root_matches_hand_computed_hash():
     level_11 = tagged(
         b"gossipbook/1 level",
         eight(0x11) + eight(2)
-        + A + eight(0) + b"\0\0" + eight(5)
-        + A + eight(1) + b"\0\0" + eight(9),
+        + A + eight(0) + b"\0\0" + eight(5) + b"\0" + eight(0)
+        + A + eight(1) + b"\0\0" + eight(9) + b"\3" + eight(77),
     )  # fmt: skip
     level_12 = tagged(
-        b"gossipbook/1 level", eight(0x12) + eight(1) + B + eight(7) + b"\0\2" + eight(2)
+        b"gossipbook/1 level", eight(0x12) + eight(1) + B + eight(7) + b"\0\2" + eight(2) + bytes(9)
     )
     leaf_11 = tagged(b"gossipbook/1 leaf", eight(0x11) + level_11)
     leaf_12 = tagged(b"gossipbook/1 leaf", eight(0x12) + level_12)
@@ -50,11 +52,13 @@ def test_market_root_matches_hand_computed_hash():
     sums = eight(4) + eight(1) + eight(0) + (4).to_bytes(16, "big") + (4 * 0x12).to_bytes(32, "big")
     sums += bytes(16)  # nothing was cancelled
     sums += tagged(b"gossipbook/1 outcomes", bytes(4))  # four accepted
-    root = tagged(b"gossipbook/1 market", b"BTC-USD" + bids + asks + sums)
+    traded = b"".join(amount.to_bytes(32, "big") for amount in (4, 4, 4 * 0x12, 4 * 0x12, 0, 0))
+    accounts = tagged(b"gossipbook/1 leaf", B + tagged(b"gossipbook/1 account", traded))
+    root = tagged(b"gossipbook/1 market", b"BTC-USD" + bids + asks + sums + accounts)
     assert engine.digest().bids.root() == bids
     assert engine.digest().asks.root() == asks == EMPTY_ROOT
     assert engine.digest().root == root
-    assert root.hex() == "1422f38c495ecd0c55b6f8685960acad131742d4c017adb8012c6ccef87765b9"
+    assert root.hex() == "69359b0e886e2f4be86bdc7ec395de867b2cc161a3550ba5d614c9747e4a3627"
     assert book_root([engine.digest(), engine.digest()]) == tagged(
         b"gossipbook/1 book", root + root
     )

@@ -263,7 +263,7 @@ async def test_books_are_applied_after(ending):
             await trio.sleep(0.015)
         assert len(ann.commands("TEA")) == 2_400
         network.heal()
-        while ann.entry_count == 60:
+        while ann.replica.entry_count == 60:
             await trio.sleep(0.001)
         assert len(ann.commands("TEA")) == 2_400
         if ending == "wait_until_caught_up":

@@ -89,7 +89,8 @@ async def test_first_update_includes_a_late_order_that_is_swapped_in_meanwhile()
 
         async def swap_midway():
             await until_decoded(decode, 2)
-            assert is_replaying(ann) and ann.entry_count == TRADES + 1
+            assert is_replaying(ann)
+            ann._driver.apply_pending(at_once=True)
 
         async with replay_held_at(ann), trio.open_nursery() as nursery:
             with counting_segment_decodes() as decode:

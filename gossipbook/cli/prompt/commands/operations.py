@@ -32,7 +32,7 @@ async def peers(session: SessionState) -> Answer:
     """
     rows, fields = [], []
     heads = "peer", "address", "link", ">for", ">phi", ">round trip", ">clock", ">ahead", ">behind"
-    for link in inspection.links(session.peer):
+    for link in session.peer.links():
         round_trip_s, offset = link.round_trip_s, link.clock_offset_s
         trip = None if round_trip_s is None else f"{round_trip_s * 1000:.1f} ms"
         clock = None if offset is None else f"{offset * 1000:+.0f} ms"

@@ -47,7 +47,7 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
     \b
     wait seconds 1.5       this much time has passed
     wait peers 2           at least this many peers are linked
-    wait entries 10        this peer has at least this many entries
+    wait entries 10        this peer has applied at least this many entries
     wait trades 3          the current market has at least this many trades
     wait closed 4          own order #4 is filled, cancelled or rejected
     wait caught-up         this peer has applied what the others had on linking
@@ -97,13 +97,13 @@ def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:
     if what == "caught-up":
         return peer.caught_up, why_behind(peer) or "caught up"
     if what == "equal":
-        links = inspection.links(peer)
+        links = peer.links()
         same = sum(link.entries_ahead == link.entries_behind == 0 for link in links)
         text = f"{same} of {len(links)} linked peers have the same entries"
         text += "" if peer.caught_up else ", and this peer has not caught up yet"
         is_equal = peer.caught_up and 0 < len(links) == same
-        if is_equal:
-            inspection.finish_replays(peer)  # so that the next command sees these entries
+        if is_equal and inspection.has_pending_work(peer):  # the next command must see them
+            return False, f"{text}, and this peer is still replaying them"
         return is_equal, text if links else "no peer is linked"
     count = COUNT.convert(value, None, None)
     if what == "entries":

@@ -100,7 +100,7 @@ async def test_exception_in_command_does_not_stop_peer(
     store: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(store) as peer:
-        monkeypatch.setattr(gb.Peer, "_links", lambda self: 1 / 0)
+        monkeypatch.setattr(gb.Peer, "links", lambda self: 1 / 0)
         assert "see the peer's log" in (await call(store, "peers")).stderr
         assert "ZeroDivisionError" in caplog.text
         assert (await call(store, "orders")).exit_code == 0 and peer.can_submit
