@@ -145,12 +145,7 @@ def _covered(peer: PeerView, market: Market, side: Side, price: Decimal, lots: i
 
 def _queue(peer: PeerView, market: Market, side: Side) -> list[BookOrder]:
     """Return the orders on one side that have not expired, in the order in which they trade."""
-    now = _now(peer)
-    return [
-        order
-        for order in peer.book(market.symbol).orders
-        if order.side == side and (order.expires is None or order.expires > now)
-    ]
+    return [order for order in peer.book(market.symbol).orders if order.side == side]
 
 
 def _now(peer: PeerView) -> datetime:

@@ -67,7 +67,7 @@ def _with_unsealed_approvals(peer: PeerView, sealed: list[Listing]) -> list[List
 def check_books(peer: PeerView, replay: Replay) -> None:
     """Check the resting orders, the Merkle roots, the trades, and the kind of each outcome."""
     for symbol, naive in replay.items():
-        book, where = peer.book(symbol), f"{peer}, {symbol}"
+        book, where = peer._replicated_book(symbol), f"{peer}, {symbol}"
         orders = [
             (order.order_id, order.side, order.price, order.quantity) for order in book.orders
         ]

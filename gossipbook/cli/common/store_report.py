@@ -94,7 +94,7 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
             {
                 "market": market.symbol,
                 **pick(inspection.market_totals(peer, market.symbol), "commands", "trades"),
-                "resting": len(peer.book(market.symbol).orders),
+                "resting": inspection.resting_count(peer, market.symbol),
                 "root": peer.book(market.symbol).root.hex(),
             }
             for market in peer.genesis.markets

@@ -71,7 +71,7 @@ class Checker:
     def _check_end_state(self) -> None:
         for peer in self._peers:
             for market, naive in self.reference.markets.items():
-                rows = book_rows(peer.book(market))
+                rows = book_rows(peer._replicated_book(market))
                 require(rows == naive.orders(), "books equal the replay", f"{peer!r} in {market}")
                 for author in list(self.reference.commands):
                     shown = peer.position(market, author)

@@ -249,7 +249,10 @@ class Recorder:
             trio.current_time(),
             peer.finality.seal,
             peer.genesis.markets,
-            {market: book_rows(peer.book(market, final=True)) for market in self._markets},
+            {
+                market: book_rows(peer._replicated_book(market, final=True))
+                for market in self._markets
+            },
             {market: peer.position(market, final=True) for market in self._markets},
             peer.caught_up,
             {order.order_id for order in orders},
@@ -289,7 +292,7 @@ def accounts(
     now = time_at(peer.replica.sealed.not_before_ms if final else present_ms(peer))
     orders = [
         order
-        for order in peer.book(market, final=final).orders
+        for order in peer._replicated_book(market, final=final).orders
         if not order.expires or now < order.expires
     ]
     members, shown = peer.membership.members, {}

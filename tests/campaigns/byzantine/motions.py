@@ -49,7 +49,9 @@ class Motions:
         self._approve(gb.ListMarket(gb.Market(MARKET, max_open_orders=2)), 0, 1, 2)
 
         def resting_count():
-            return sum(o.order_id.author == bidder.peer_id for o in bidder.book(MARKET).orders)
+            return sum(
+                o.order_id.author == bidder.peer_id for o in bidder._replicated_book(MARKET).orders
+            )
 
         limit = max(2, resting_count())  # a cap cancels nothing
         self._scenario.place(bidder.index, [BID] * 3)

@@ -182,7 +182,7 @@ class Operator(Process):
         for peer in peers:
             resting = {
                 (order.order_id.seq, order.order_id.index): int(order.quantity)
-                for order in peer.book("AAA").orders
+                for order in peer._replicated_book("AAA").orders
                 if order.order_id.author == SUBMITTER.peer_id
             }
             if resting != orders:

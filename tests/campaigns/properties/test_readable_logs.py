@@ -83,7 +83,11 @@ def test_any_valid_payload_is_readable_through_queries_and_cli(
 
 def read_market(peer: PeerView, market: str) -> None:
     """Run every query on a market, and check that the results print, pickle and aggregate."""
-    book, history, commands = peer.book(market), peer.history(market), peer.commands(market)
+    book, history, commands = (
+        peer._replicated_book(market),
+        peer.history(market),
+        peer.commands(market),
+    )
     results = [
         book,
         history,

@@ -102,7 +102,7 @@ def test_peer_resumes_trading_and_persists_the_result(released: Released) -> Non
                     assert all(getattr(event, "reason", "") == "expired" for event in events)
             latest = await trade(peer, 20)
             assert {trade.command_id.author for trade in latest} == {own_id}
-            expiries = {order.expires for order in peer.book("BTC-USD").orders}
+            expiries = {order.expires for order in peer._replicated_book("BTC-USD").orders}
             assert expiries == {None, LONG}, "the one-hour orders have expired"
             assert (peer.checkpoint != recorded["checkpoint"]) == is_only_witness
             await trio.sleep(2)  # a witness repeats the roster after a checkpoint

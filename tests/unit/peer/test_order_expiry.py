@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from datetime import timedelta
 from typing import Any
 
@@ -47,10 +48,34 @@ async def test_order_expires_by_the_local_clock_without_a_new_command(genesis: g
             order = peer.order(order_id)
             assert order is not None and not order.final
             assert (order.state, order.reason, order.remaining) == ("cancelled", "expired", 0)
-            assert len(peer.book("ONE").orders) == 1, "the book follows the log"
+            assert not peer.book("ONE").orders
         await trio.sleep(3)
         order = alice.order(order_id)
         assert order is not None and order.final == bool(genesis.witnesses)
+
+
+async def test_book_omits_each_order_from_its_expiry_on_and_keeps_the_replicated_root() -> None:
+    async with linked_peers(1, genesis=OPEN) as (peer,):
+        receipts = await peer.submit([quote(1), quote(2), quote(60)])
+        whole = peer.book("ONE")
+        for expired_count in (1, 2):
+            await trio.sleep(1.1)
+            book = peer.book("ONE")
+            left = [receipt.order_id for receipt in receipts[expired_count:]]
+            assert [order.order_id for order in book.orders] == left
+            assert (list(book.bids), list(book.asks)) == peer.depth("ONE")
+            assert book.root == whole.root and pickle.loads(pickle.dumps(book)) == book
+            assert peer.book("ONE") is book, "polling copies nothing"
+        assert len(whole.orders) == 3
+
+
+async def test_final_book_omits_an_order_once_its_expiry_is_final() -> None:
+    async with linked_peers(1, genesis=SEALED) as (peer,):
+        await peer.wait_until_final(await peer.submit(quote(1)))
+        await trio.sleep(1.5)
+        assert not peer.book("ONE").orders and len(peer.book("ONE", final=True).orders) == 1
+        await trio.sleep(3)
+        assert not peer.book("ONE", final=True).orders
 
 
 async def test_cancelling_all_orders_includes_expired_ones_still_in_the_book() -> None:

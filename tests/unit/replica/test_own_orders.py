@@ -193,7 +193,7 @@ async def test_requoting_in_an_outage_neither_replays_nor_scans_the_book(monkeyp
 
 
 def own_keys_in_book(peer, *, final):
-    order_ids = [order.order_id for order in peer.book("TEA", final=final).orders]
+    order_ids = [order.order_id for order in peer._replicated_book("TEA", final=final).orders]
     return [key_of(order_id) for order_id in order_ids if order_id.author == peer.peer_id]
 
 
