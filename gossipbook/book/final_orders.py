@@ -36,11 +36,9 @@ class FinalOrders:
         self.lots = [0, 0]
         """The remaining lots of the open orders, by side."""
 
-    def resting(self) -> list[Key]:
-        """Return the keys of the orders in the final book, best prices first. These are the open
-        orders, and the expired ones that no final command has removed yet.
-        """
-        return sorted(self._resting, key=self._resting.__getitem__)
+    def open_keys(self) -> list[Key]:
+        """Return the keys of the open orders, best prices first."""
+        return sorted(self._open, key=self._resting.__getitem__)
 
     def side_of(self, key: Key) -> int | None:
         """Return the side of an open order; None for any other key."""

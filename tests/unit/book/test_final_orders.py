@@ -59,11 +59,12 @@ def test_final_orders_equal_a_scan_across_rollbacks_expiries_and_checkpoints(
                 assert_equals_scan(engine, keys, START_MS + final_count)
         if not random.below(3):
             indexed = {
-                author: engine.final_orders(author, START_MS + final_count).resting()
+                author: engine.final_orders(author, START_MS + final_count).open_keys()
                 for author in by_author
             }
             engine.rewind(engine.final_position)
-            in_book = [key_of(order.order_id) for order in engine.book().orders]
+            unexpired = engine.book()._without_expired(START_MS + final_count)
+            in_book = [key_of(order.order_id) for order in unexpired.orders]
             for author, keys in indexed.items():
                 assert keys == [key for key in in_book if key[0] == author]
         if not random.below(15):

@@ -78,12 +78,11 @@ async def test_final_book_omits_an_order_once_its_expiry_is_final() -> None:
         assert not peer.book("ONE", final=True).orders
 
 
-async def test_cancelling_all_orders_includes_expired_ones_still_in_the_book() -> None:
+async def test_cancelling_all_orders_signs_nothing_for_expired_ones() -> None:
     async with linked_peers(1, genesis=OPEN) as (peer,):
-        receipt = await peer.submit(quote(1))
+        await peer.submit(quote(1))
         await trio.sleep(1.5)
-        (cancelled,) = await peer.cancel_orders()
-        assert cancelled.order_id == receipt.order_id and not peer.book("ONE").orders
+        assert await peer.cancel_orders() == [] and peer.entry_count == 1
 
 
 async def test_resumed_subscription_delivers_each_expiry_once() -> None:

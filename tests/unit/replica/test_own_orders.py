@@ -15,6 +15,7 @@ from gossipbook.book.commands import SIDES, key_of
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import OrderBook
 from gossipbook.genesis import time_at
+from gossipbook.replica.own_orders import OrdersThatMayRest
 
 GENESIS = with_witness_terms(
     gb.Genesis("exposure", [gb.Market("TEA"), gb.Market("JAM")]), checkpoint_every=24
@@ -192,8 +193,94 @@ async def test_requoting_in_an_outage_neither_replays_nor_scans_the_book(monkeyp
         assert maker.replica.undone_count == undone_count
 
 
+def cancelled_in(peer):
+    commands = [record.command for record in peer.commands("TEA")]
+    return [command.order_id for command in commands if isinstance(command, gb.CancelOrder)]
+
+
+@virtual_time
+async def test_order_that_a_rollback_reopens_stays_cancelled_without_witnesses():
+    network = gb.MemoryNetwork()
+    async with gb.open_peers(GENESIS, 3, network=network) as (ann, bob, cat):
+        bid = await ann.submit(tea("buy", 10))
+        await gb.wait_until_equal([ann, bob, cat])
+        network.partition([cat])
+        await cat.submit(tea("buy", 10, price=11))
+        await trio.sleep(0.3)
+        await bob.submit(tea("sell", 10))
+        await trio.sleep(0.3)
+        assert ann.order(bid.order_id).state == "filled"
+        assert await ann.cancel_orders() == []
+        network.heal()
+        await gb.wait_until_equal([ann, bob, cat])
+        assert ann.order(bid.order_id).reason == "requested" and not ann.book("TEA").orders
+
+
+@virtual_time
+async def test_cancel_orders_skips_exactly_the_orders_that_can_never_rest_again():
+    brief, long = timedelta(seconds=1), timedelta(hours=1)
+    async with gb.open_peers(GENESIS, 2) as (ann, bob):
+        expiries = [None, long, brief, None, brief, None]
+        bids = await ann.submit([tea("buy", 1, expires=expires) for expires in expiries])
+        plain, lasting, extended, shortened, _, withdrawn = [bid.order_id for bid in bids]
+        await ann.submit(gb.ReplaceOrder(extended, expires=long))
+        await ann.submit(gb.ReplaceOrder(shortened, expires=brief))
+        await trio.sleep(0.1)
+        await bob.submit(tea("sell", 6))
+        await trio.sleep(0.1)
+        await ann.submit([gb.CancelOrder(withdrawn), tea("buy", 1, time_in_force="ioc")])
+        offer = await ann.submit(tea("sell", 1, 20, expires=brief))
+        post_only = await ann.submit(tea("buy", 1, 20, post_only=True))
+        await trio.sleep(2)
+        assert ann.order(offer.order_id).reason == "expired"
+        for _ in range(2):
+            assert await ann.cancel_orders() == []
+            expected = [withdrawn, plain, lasting, extended, shortened, post_only.order_id]
+            assert cancelled_in(ann) == expected
+
+
+@virtual_time
+async def test_long_log_is_read_once_and_after_the_open_orders_are_cancelled(monkeypatch):
+    monkeypatch.setattr("gossipbook.peer.peer.READ_ENTRIES", 2)
+    async with gb.open_peers(GENESIS, 1) as (ann,):
+        filled = [(await ann.submit(tea(side, 1))).order_id for side in ("buy", "sell") * 4]
+        bid = (await ann.submit(tea("buy", 1))).order_id
+        read, add = [], OrdersThatMayRest._add
+
+        def counted(self, market, key, command, **options):
+            read.append((key, len(ann.orders())))
+            add(self, market, key, command, **options)
+
+        monkeypatch.setattr(OrdersThatMayRest, "_add", counted)
+        assert [receipt.order_id for receipt in await ann.cancel_orders()] == [bid]
+        assert await ann.cancel_orders() == await ann.cancel_orders("TEA") == []
+        assert cancelled_in(ann) == [bid, *filled]
+        assert [key for key, _ in read] == [key_of(row.command_id) for row in ann.commands("TEA")]
+        assert sum(open_count for _, open_count in read) == 2
+
+
+def test_order_is_remembered_if_the_clock_steps_back_before_its_expiry():
+    cluster = gb.sim.Cluster(GENESIS, peers=1)
+    (ann,) = cluster.peers
+    bid = cluster.submit(0, tea("buy", 1, expires=timedelta(seconds=5))).order_id
+    orders, now_ms = OrdersThatMayRest(ann.replica, ann.peer_id), ann.running.local_ms
+    assert orders.order_ids("TEA", local_ms=now_ms + 6_000) == []
+    assert orders.order_ids("TEA", local_ms=now_ms) == [bid]
+
+
+@virtual_time
+async def test_expired_order_is_cancelled_only_until_its_expiry_is_final():
+    async with gb.open_peers(GENESIS, 1, witnesses=1) as (ann,):
+        bids = [tea("buy", 1, expires=timedelta(seconds=seconds)) for seconds in (1, 5)]
+        _, tentative = await ann.submit(bids)
+        await trio.sleep(5.5)
+        assert await ann.cancel_orders() == []
+        assert cancelled_in(ann) == [tentative.order_id]
+
+
 def own_keys_in_book(peer, *, final):
-    order_ids = [order.order_id for order in peer._replicated_book("TEA", final=final).orders]
+    book = peer.book("TEA", final=True) if final else peer._replicated_book("TEA")
+    order_ids = [order.order_id for order in book.orders]
     return [key_of(order_id) for order_id in order_ids if order_id.author == peer.peer_id]
 
 
@@ -278,7 +365,7 @@ def test_own_orders_equal_the_model_across_partitions_revisions_checkpoints_and_
                 market.rebuild(watched=False)
             assert market.engine.resting(peer.peer_id) == own_keys_in_book(peer, final=False), step
             final_orders = peer.replica.history("TEA").final_open_orders(peer.peer_id)
-            assert final_orders.resting() == own_keys_in_book(peer, final=True), step
+            assert final_orders.open_keys() == own_keys_in_book(peer, final=True), step
             assert final_orders.lots == scanned_final_lots(peer), step
     assert cluster.peers[MAKER].genesis.market("TEA").lot_size == Decimal("0.01")
     assert cluster.peers[MAKER].checkpoint

@@ -111,10 +111,9 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
     all markets or in one.
     """
     if [word.lower() for word in orders] == ["all"]:
-        order_ids = sorted(
-            await inspection.orders_to_cancel(session.peer, market), key=lambda order: order[2:]
-        )
+        order_ids = await inspection.orders_to_cancel(session.peer, market)
         shown = {order.order_id for order in session.open_orders(market)}
+        order_ids.sort(key=lambda order_id: (order_id not in shown, order_id[2:]))
     elif market is None:
         found: dict[gb.OrderId, None] = {}
         for word in dict.fromkeys(orders):
