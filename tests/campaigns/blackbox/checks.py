@@ -255,7 +255,7 @@ class Checker:
             ]
             if signed:
                 seal = max(call.seal, self.reference.seal_covering(signed[-1].entry))
-                resting = self.reference.resting_after(seal)
+                resting = self.reference.resting_after(seal) - self.reference.seals[seal].expired
                 left = [
                     command.command_id
                     for command in signed

@@ -57,6 +57,8 @@ class AfterSeal(NamedTuple):
     available: dict[str, dict[gb.PeerId, Amounts]]
     """Available funds by market and key. Only filled in for sampled seals."""
     revision_count: int
+    expired: set[gb.OrderId]
+    """The orders in ``books`` whose expiry is final, so that nothing can trade with them."""
 
     def market(self, symbol: str) -> gb.Market:
         return next(market for market in self.markets if market.symbol == symbol)
@@ -115,7 +117,14 @@ class Reference:
         }
         predecessors = {new: old for old, new in successors.items()}
         state = dict(log_lengths), listed, counts, books, time_ms, predecessors, available
-        self.seals.append(AfterSeal(*state, sum(naive.revision_count for naive in markets)))
+        expired = {
+            naive.id(order.key)
+            for naive in markets
+            for order in naive.resting
+            if 0 < order.expires_ms <= time_ms - 2_000
+        }
+        revision_count = sum(naive.revision_count for naive in markets)
+        self.seals.append(AfterSeal(*state, revision_count, expired))
 
     def seal_covering(self, entry: Entry) -> int:
         """Return the number of the seal that made this entry final."""

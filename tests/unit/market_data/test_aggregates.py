@@ -296,7 +296,7 @@ async def test_subscription_streams_the_changes_of_an_aggregate() -> None:
 
 
 @virtual_time
-async def test_depth_drops_an_expired_order_before_the_book_does() -> None:
+async def test_depth_drops_an_expired_order_before_the_next_command() -> None:
     genesis = gb.Genesis("tea", [gb.Market("TEA")])
     async with (
         gb.open_peer(genesis, gb.Keypair.generate()) as peer,
@@ -313,7 +313,7 @@ async def test_depth_drops_an_expired_order_before_the_book_does() -> None:
                 (quantity,) = (await anext(changes)).bids.values()
             assert trio.current_time() - started_s == pytest.approx(after_s, abs=0.1)
             assert [level.quantity for level in peer.depth("TEA")[0]] == [left]
-        assert len(peer.book("TEA").orders) == 3, "no command has come since"
+        assert len(peer._replicated_book("TEA").orders) == 3, "no command has come since"
         await peer.submit(gb.LimitOrder("TEA", "sell", price=9, quantity=5))
         assert [trade.quantity for trade in peer.trades("TEA")] == [4]
         (order,) = peer.book("TEA").orders
