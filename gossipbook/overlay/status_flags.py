@@ -13,6 +13,9 @@ from gossipbook.overlay.mesh import NO_MESH
 
 _SHIFT = 44
 _MESH_SHIFT = 28
+_DISTANCE_SHIFT = 9
+
+MAX_FETCH_DISTANCE = 3
 
 
 @unique
@@ -43,6 +46,14 @@ class StatusFlag(IntFlag):
     reports, so a recovering witness must not count its report.
     """
 
+    FETCHING = 512
+    """The sender is catching up, and awaits entries or seals that the receiver has not reported."""
+
+    BEHIND_FETCHER = 1024
+    """The sender waits for a link that is ``FETCHING``. Together, the two flags are a number from 1
+    to 3: the distance in links to the peer that is fetching (``sync/progress.py``).
+    """
+
     ONE_LINK = 4096
     """The sender has too few links to outvote its own clock, and asks for the corrected time."""
 
@@ -71,6 +82,15 @@ def ping_token(flags: int, counter: int, *, mesh: int = NO_MESH) -> int:
     witness mesh, and a counter.
     """
     return int(flags) << _SHIFT | mesh << _MESH_SHIFT | counter % (1 << _MESH_SHIFT)
+
+
+def fetch_flags(distance: int) -> int:
+    """Return the flags that announce this distance to a fetching peer; 0 means none."""
+    return distance << _DISTANCE_SHIFT
+
+
+def fetch_distance_in(flags: int) -> int:
+    return flags >> _DISTANCE_SHIFT & MAX_FETCH_DISTANCE
 
 
 def mesh_in(token: int) -> int:

@@ -2,9 +2,13 @@
 delay and false claims.
 """
 
+from contextlib import AsyncExitStack
+
 import pytest
+import trio
 from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer, FarFuture, Withholder
@@ -104,3 +108,117 @@ def test_byzantine_peer_cannot_prevent_catching_up(adversary: type) -> None:
     transitions = changes(cluster, newcomer)
     assert transitions.count("FellBehind") <= 1, "at most one false claim per link is accepted"
     assert cluster.peers[newcomer].caught_up
+
+
+class Line:
+    """Peers that dial only their contacts. Ann has ``ORDER_COUNT`` orders, and a narrow line."""
+
+    ORDER_COUNT = 400
+
+    def __init__(self, stack: AsyncExitStack) -> None:
+        self._stack = stack
+        self.network = gb.MemoryNetwork(link=self._link)
+        self._genesis = gb.Genesis("line", [gb.Market("TEA")])
+        self._count = 0
+
+    @staticmethod
+    def _link(sender: object, receiver: object) -> gb.Link:
+        is_narrow = "ann" in f"{sender}{receiver}"
+        return gb.Link(latency=0.01, bandwidth=10_000 if is_narrow else None)
+
+    async def open(self, name: str, *contacts: str, **options: object) -> gb.Peer:
+        self._count += 1
+        key = gb.Keypair.from_seed(bytes([self._count]) * 32)
+        transport = self.network.transport(name)
+        opening = gb.open_peer(
+            self._genesis, key, transport=transport, bootstrap=contacts, seed=1, **options
+        )
+        return await self._stack.enter_async_context(opening)
+
+    async def open_ann(self) -> gb.Peer:
+        ann = await self.open("ann")
+        for _ in range(self.ORDER_COUNT):
+            await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        return ann
+
+
+@pytest.mark.long
+@virtual_time
+@pytest.mark.parametrize(
+    "contacts",
+    [
+        {"cat": ["bob"]},
+        {"cat": ["bob", "dan"], "dan": ["bob", "cat"], "eve": ["bob", "cat", "dan"]},
+        {"cat": ["bob"], "dan": ["cat"], "eve": ["dan"]},
+    ],
+    ids=["one", "mesh", "chain"],
+)
+async def test_newcomers_wait_for_a_contact_that_is_still_fetching(contacts) -> None:
+    async with AsyncExitStack() as stack:
+        line = Line(stack)
+        await line.open_ann()
+        pairs = [[name, other] for name in contacts for other in contacts[name]]
+        line.network.partition(["ann", "bob"], *pairs)
+        bob = await line.open("bob", "ann")
+        await trio.sleep(0.5)
+        newcomers = [await line.open(name, *contacts[name]) for name in contacts]
+        counts, times_s = [], {}
+
+        async def wait(peer: gb.Peer) -> None:
+            await peer.wait_until_caught_up()
+            counts.append(len(peer.book("TEA").orders))
+            times_s[peer] = trio.current_time()
+
+        async with trio.open_nursery() as nursery:
+            for peer in (bob, *newcomers):
+                nursery.start_soon(wait, peer)
+        assert set(counts) == {Line.ORDER_COUNT}
+        assert max(times_s.values()) - times_s[bob] < 1.5, "they do not hold each other"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_peer_falls_behind_while_its_only_link_is_fetching() -> None:
+    async with AsyncExitStack() as stack:
+        line = Line(stack)
+        await line.open_ann()
+        line.network.partition(["ann", "bob"], ["bob", "cat"])
+        bob, cat = await line.open("bob"), await line.open("cat", "bob")
+        await cat.wait_until_caught_up()
+        bob.join("ann")
+        with trio.fail_after(4):
+            while cat.caught_up:
+                await trio.sleep(0.05)
+        assert bob.entry_count < Line.ORDER_COUNT
+        await cat.wait_until_caught_up()
+        assert len(cat.book("TEA").orders) == Line.ORDER_COUNT
+
+
+@pytest.mark.long
+@virtual_time
+async def test_source_does_not_wait_for_the_peers_that_fetch_from_it() -> None:
+    """Bob and Cat fetch from Ann and from each other, and Ann has just returned."""
+    async with AsyncExitStack() as stack:
+        line = Line(stack)
+        ann = await line.open_ann()
+        bob, cat = await line.open("bob"), await line.open("cat", "bob")
+        await trio.sleep(1)
+        ann.join("bob")
+        ann.join("cat")
+        await trio.sleep(0.01)
+        assert not ann.caught_up
+        with trio.fail_after(1.5):
+            await ann.wait_until_caught_up()
+        assert bob.entry_count < Line.ORDER_COUNT > cat.entry_count
+
+
+@pytest.mark.long
+def test_peers_that_restart_together_in_a_busy_market_do_not_hold_each_other() -> None:
+    cluster = cluster_of(6, link=gb.sim.Link(latency=(0.005, 0.05)), settled_s=2)
+    returning = [3, 4, 5]
+    for index in returning:
+        cluster.crash(index)
+    trade(cluster, 100, at=[0, 1, 2])
+    for index in returning:
+        cluster.restart(index)
+    assert sum(trade_until_caught_up(cluster, index, within_s=3) for index in returning) < 3

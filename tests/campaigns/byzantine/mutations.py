@@ -18,6 +18,8 @@ MUTATIONS = {
 
 FLAGS = {
     "Ping.token": (
+        "FETCHING",
+        "BEHIND_FETCHER",
         "ONE_LINK",
         "CORRECTED_CLOCK",
         "IDLE",

@@ -9,7 +9,8 @@ from gossipbook.framework.interface import LinkDown
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News
+from gossipbook.overlay.status_flags import fetch_flags, ping_token
+from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News, Ping
 from gossipbook.sync import progress
 
 
@@ -87,6 +88,76 @@ def test_only_the_loser_of_a_simultaneous_dial_may_be_replaced_without_a_default
     peer.fire_timers(1_500_000)
     assert len(peer.protocol.links) == 2
     assert peer.protocol.caught_up != is_awaited
+
+
+def fetching(distance=1):
+    return Ping(ping_token(fetch_flags(distance), 1), 0)
+
+
+def with_fetching_contact(distance=1):
+    """Return a peer whose link 1 has sent its empty frontier, and is fetching."""
+    peer = Peer(b"contact")
+    peer.link(1, 2, b"contact", dialled=True)
+    peer.receive(1, fetching(distance))
+    peer.receive(1, AllHeads(()))
+    peer.fire_timers(500_000)
+    assert not peer.protocol.caught_up
+    return peer
+
+
+def test_hold_ends_with_the_frontier_that_follows_it_and_is_not_repeated():
+    peer = with_fetching_contact()
+    peer.receive(1, ping())
+    peer.fire_timers(100_000)
+    peer.receive(1, fetching())
+    peer.fire_timers(100_000)
+    assert not peer.protocol.caught_up
+    peer.receive(1, AllHeads(()))
+    peer.fire_timers(10_000)
+    assert peer.protocol.caught_up
+
+
+@pytest.mark.parametrize(("distance", "passed_on"), [(1, 2), (2, 3), (3, 0)])
+def test_distance_grows_with_each_link_and_never_returns_to_its_sender(distance, passed_on):
+    peer = with_fetching_contact(distance)
+    peer.link(2, 3, b"other", dialled=False)
+    announced = map(peer.protocol._catch_up._fetch_distance_for, peer.protocol.links)
+    assert list(announced) == [0, passed_on]
+
+
+def test_link_that_closes_after_its_hold_defaults():
+    peer = with_fetching_contact()
+    peer.link(2, 3, b"other", dialled=False)
+    peer.receive(1, ping())
+    peer.fire_timers(100_000)
+    peer.receive(1, AllHeads(()))
+    peer.fire_timers(100_000)
+    peer.handle(LinkDown(1))
+    assert list(peer.protocol._catch_up._defaults_us) == [key(2).peer_id]
+
+
+def claim_to_be_fetching(club, index):
+    club.lie(index, Ping, lambda ping, _: ping._replace(token=ping.token | fetching().token & ~1))
+
+
+@pytest.mark.parametrize("peer_count", [2, 3])
+def test_link_that_always_claims_to_be_fetching_holds_a_peer_once_for_five_seconds(peer_count):
+    club = Club(peer_count, witnesses=0)
+    liar, victim, *_ = club.peers
+    club.run_for(2)
+    club.crash(victim.index)
+    claim_to_be_fetching(club, liar.index)
+    club.restart(victim.index)
+    assert club.seconds_until(lambda: victim.caught_up, at_most=7) == pytest.approx(5, abs=0.6)
+    assert club.seconds_until(lambda: not victim.caught_up, at_most=7) is None
+
+
+def test_one_fetching_link_among_others_does_not_make_a_peer_fall_behind():
+    club = Club(3, witnesses=0)
+    club.run_for(2)
+    claim_to_be_fetching(club, 0)
+    club.send(0, fetching())
+    assert club.seconds_until(lambda: not club.peers[1].caught_up, at_most=3) is None
 
 
 class AwaitingReplay(Peer):
