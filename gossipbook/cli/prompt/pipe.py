@@ -16,11 +16,23 @@ import trio
 import gossipbook as gb
 from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
+from gossipbook.peer import inspection
+from gossipbook.services.health import why_behind
 from gossipbook.util.printing import print_to_stderr
 from gossipbook.util.text import new_decoder
 from gossipbook.util.threads import in_thread
 
 log = logging.getLogger("gossipbook.peer")
+
+READS = frozenset(
+    {"book", "fills", "funds", "ledger", "markets", "order", "orders", "position", "trades"}
+)
+"""The commands that wait until the peer has caught up: a script cannot see that it has not."""
+
+UNLINKED_S = 10
+"""How long a read waits for a link. That allows for a few failed dials."""
+
+_STALE_REMEDY = "to read what this peer's store holds, as in a stopped market, add --stale-reads"
 
 
 @dataclass
@@ -32,7 +44,9 @@ class Pipe:
     as_json: bool = False
     keeps_running: bool = False
     market: str | None = None
+    stale_reads: bool = False
     failures: int = 0  # lines that were invalid, or whose command failed
+    _has_given_up: bool = False  # whether the previous read has waited for a link in vain
 
     async def run(self, peer: gb.Peer, startup_messages: Sequence[str]) -> None:
         """Run the commands on stdin. Afterwards, if ``keeps_running``, wait until cancelled."""
@@ -59,6 +73,8 @@ class Pipe:
             try:
                 if line is None:
                     raise gb.UsageError(LINE_TOO_LONG)
+                if _is_read(line) and not self.stale_reads:
+                    await self._wait_until_current(session.peer)
                 answer = await session.answer(line)
             except click.exceptions.Exit:
                 break
@@ -70,6 +86,32 @@ class Pipe:
                 self.failures += 1
                 break
         return number
+
+    async def _wait_until_current(self, peer: gb.Peer) -> None:
+        """Wait until the peer has caught up. Raises GossipbookError if it gets no link."""
+
+        def is_current() -> bool:
+            return peer.caught_up or inspection.seals_without_links(peer)
+
+        until = partial(inspection.wait_until, peer, is_call=True)
+        try:
+            while not is_current():
+                with trio.move_on_after(0 if self._has_given_up else UNLINKED_S):
+                    await until(lambda: is_current() or peer.peers())
+                self._has_given_up = not (is_current() or peer.peers())
+                if self._has_given_up:
+                    raise gb.GossipbookError(
+                        f"{why_behind(peer)}, so the answer may lack orders; {_STALE_REMEDY}"
+                    )
+                await until(lambda: is_current() or not peer.peers())
+        except (gb.NotAMember, gb.IdentityForked) as error:
+            raise gb.GossipbookError(f"{error}; {_STALE_REMEDY}") from None
+        self._has_given_up = False
+
+
+def _is_read(line: str) -> bool:
+    words = line.split(maxsplit=1)
+    return bool(words) and words[0].lower() in READS
 
 
 def print_answer(answer: Answer, number: int, *, as_json: bool) -> bool:

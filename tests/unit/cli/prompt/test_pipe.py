@@ -15,7 +15,8 @@ from support.trio_peers import keypair, until
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.cli.prompt.pipe import Pipe, read_lines
+from gossipbook.cli.prompt.commands import prompt
+from gossipbook.cli.prompt.pipe import READS, Pipe, read_lines
 from gossipbook.cli.prompt.session import Session
 
 GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
@@ -63,6 +64,51 @@ async def test_json_gives_one_object_for_each_command(capsys: pytest.CaptureFixt
     assert "error" in objects[1] and len(errors.splitlines()) == pipe.failures == 1
     assert objects[2]["order"]["state"] == "filled"
     assert [item["price"] for item in objects[2]["trades"]] == ["50.00"]
+
+
+async def piped_at_guest(network: gb.MemoryNetwork, lines: list[str], **options: Any) -> Pipe:
+    pipe, transport = Pipe(None, as_json=True, **options), network.transport("guest")
+    async with (
+        gb.open_peer(GENESIS, keypair(2), transport=transport, bootstrap=["host"]) as peer,
+        aclosing(each(lines)) as incoming,
+    ):
+        await pipe.answer(Session(peer), incoming)
+    return pipe
+
+
+@virtual_time
+async def test_read_waits_for_a_download_that_outlasts_the_wait_for_a_link(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossipbook.cli.prompt.pipe.UNLINKED_S", 1)
+    network = gb.MemoryNetwork(link=gb.Link(latency=0.01, bandwidth=2_000))
+    async with gb.open_peer(GENESIS, keypair(1), transport=network.transport("host")) as host:
+        for _ in range(40):
+            await host.submit(gb.LimitOrder("BTC-USD", "buy", price=1, quantity=1))
+        started_s = trio.current_time()
+        pipe = await piped_at_guest(network, ["  BOOK"])
+    (level,) = json.loads(capsys.readouterr().out)["bids"]
+    assert (level["orders"], pipe.failures) == (40, 0) and trio.current_time() > started_s + 2
+
+
+@virtual_time
+@pytest.mark.parametrize("stale_reads", [False, True])
+async def test_reads_without_a_link_fail_after_one_wait_unless_they_may_be_stale(
+    capsys: pytest.CaptureFixture[str], stale_reads: bool
+) -> None:
+    started_s, lines = (
+        trio.current_time(),
+        ["status", *sorted(READS - {"order", "ledger", "funds"})],
+    )
+    pipe = await piped_at_guest(gb.MemoryNetwork(), lines, stale_reads=stale_reads)
+    assert trio.current_time() - started_s == pytest.approx(0 if stale_reads else 10, abs=0.5)
+    errors = [line for line in capsys.readouterr().err.splitlines() if line.startswith("line")]
+    assert pipe.failures == len(errors) == (0 if stale_reads else len(lines) - 1)
+    assert all("no peer is linked" in error and "--stale-reads" in error for error in errors)
+
+
+def test_reads_are_commands() -> None:
+    assert set(prompt.commands) > READS
 
 
 @real_time
