@@ -105,6 +105,7 @@ class Rows:
             expiry(columns.maker_expiries_ms[place]),
             final=True,
             _rank=columns.positions[place],
+            _position=columns.positions[place],
         )
 
 

@@ -54,7 +54,9 @@ class Aggregate(ABC, Generic[Change]):
         """Note that these events, which were added before, have become final in this order."""
 
     def feed(self, update: Update) -> Change | None:
-        """Apply an update of the market, and return the changes, or None."""
+        """Apply an update of the market: its rollbacks, its events, and the order in which seals
+        have put the tentative ones. Return the changes, or None.
+        """
         with exact_sums():
             for event in update.undone:
                 self.take_back(event)

@@ -3,13 +3,16 @@
 Within a window, trades are in merge order, so the result does not depend on their order of arrival.
 Like a market's history, a window has two parts::
 
-    final, in the order of ``Update.final``  |  the others, sorted by timestamp and command id
+    final, in the order of their seals  |  the others, sorted by timestamp and command id
+
+A trade that is added as final has its position in the history. A seal can move a tentative trade
+without any event, so its place among the final ones comes from ``Update.final``.
 
 If a trade is rolled back, arrives late or is moved by a seal, its window is recomputed from the
 last copy of the summary made before that trade.
 """
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
@@ -172,7 +175,11 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         if isinstance(event, Trade) and (window := self._window_to_change(event)):
             identity = _identity(event)
             place = window.place_of[identity] = event.time, event._rank, identity
-            index = bisect_left(window.places, place, window.final_count)
+            if event.final and window.final_count == len(window.trades):
+                index = bisect_right(window.trades, _final_place(event), key=_final_place)
+                window.final_count += 1
+            else:  # the seal that has made it final may have taken some of the others too
+                index = bisect_left(window.places, place, window.final_count)
             self._rewind(window, index)
             window.places.insert(index, place)
             window.trades.insert(index, event)
@@ -259,6 +266,11 @@ def _identity(trade: Trade) -> _Identity:
     return trade.time, trade.command_id, worse, trade.maker
 
 
+def _final_place(trade: Trade) -> tuple[int, _Identity]:
+    """Return the sort key of a final trade. Those that were added while tentative come first."""
+    return trade._position if trade.final else -1, _identity(trade)[:-1]
+
+
 class Candle(NamedTuple):
     """An OHLCV candle in ccxt's layout: ``list(candle)`` is a ccxt row.
 
@@ -294,7 +306,6 @@ class _Prices:
 class Candles(Aggregate[list[Candle]]):
     """Candles of one market, for any window length that ``Windows`` accepts; weeks begin on
     Mondays. A candle opens and closes with its first and last trade in merge order.
-    With witnesses, that needs ``feed``: ``add`` cannot tell that a trade was sealed late.
 
     ``changes`` returns a list of the candles that have changed, oldest first: usually only the
     latest, and an earlier one if a trade in it was rolled back or arrived late.

@@ -51,6 +51,39 @@ def test_trades_of_one_millisecond_are_in_merge_order(buyers: tuple[int, int], w
         assert ends(snapshot) == ends(followed) == ends(added) == (50, 51)
 
 
+@pytest.mark.parametrize("is_sealed", [False, True], ids=["tentative", "sealed"])
+def test_late_trade_that_is_added_without_an_update_closes_the_candle(is_sealed: bool):
+    genesis = gb.Genesis("shop", [gb.Market("TEA")], checkpoint_every=4)
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1, seed=1)
+    witness, guest = cluster.peers
+
+    def trade(index: int, price: int) -> None:
+        orders = [gb.LimitOrder("TEA", side, price=price, quantity=1) for side in ("buy", "sell")]
+        cluster.submit(index, orders)
+        cluster.run_for(0.3)
+
+    cluster.run_for(3)
+    cluster.partition([guest.index])
+    trade(guest.index, 10)
+    for price in (20, 21, 22, 23, 24):
+        trade(witness.index, price)
+    cluster.heal()
+    cluster.run_until_converged()
+    cluster.run_for(1)
+    *early, late = witness.trades("TEA", final=True)
+    trades = [*early, replace(late, final=is_sealed)]
+    from_ledger = list(witness.ledger("TEA"))
+    pruned = from_ledger[: -len(trades)]
+    orders = [pruned + trades]
+    if is_sealed:
+        orders += [from_ledger[::-1], trades + pruned]
+    for order in orders:
+        candles = Candles("1d")
+        for added in order:
+            candles.add(added)
+        assert ends(candles) == (20, 10)
+
+
 def test_seal_that_passes_a_trade_moves_it_to_the_end():
     candles, late, newer, newest = Candles("1d"), trade_at(1, 10), trade_at(2, 20), trade_at(3, 30)
     candles.feed(gb.Update("TEA", 0, (), (late, newer)))
