@@ -17,6 +17,7 @@ import trio
 from gossipbook.errors import PeerClosed, WriteUndecided
 from gossipbook.identity import short
 from gossipbook.peer import peer as on_trio
+from gossipbook.peer.opening import is_stop
 
 T = TypeVar("T")
 
@@ -25,7 +26,7 @@ log = logging.getLogger("gossipbook.peer")
 
 class _Aborted(Exception):
     """The exception that aborts a peer, without a goodbye to linked peers. It is used when asyncio
-    code raises inside the peer's ``async with`` block.
+    code fails inside the peer's ``async with`` block.
     """
 
 
@@ -60,8 +61,8 @@ class _Supervisor(Generic[T]):
         self._task, opened = self._portal.start_task(self._run_peer)
         return opened
 
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        self._is_aborted = error_type is not None
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        self._is_aborted = error is not None and not is_stop(error)
         self._portal.call(self._block_ended.set)
         self._task.result()
         if self.failure is not None and not self.failure_was_raised:

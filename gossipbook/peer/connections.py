@@ -147,10 +147,10 @@ class Connections:
         """Wake the links that stopped reading because too many signatures awaited verification."""
         self._verified.unpark_all()
 
-    async def leave(self) -> None:
+    async def leave(self, *, saves: bool) -> None:
         """Send a goodbye on each link, and wait a bounded time for the send queues to drain."""
         self._farewell_s += slowest_round_trip_us(self._protocol.links) / 1e6
-        self._give(interface.Leave())
+        self._give(interface.Leave(saves))
         with trio.move_on_after(self._farewell_s):
             while self._flushing:
                 await trio.sleep(FLUSH_POLL_S)

@@ -564,6 +564,30 @@ async def test_exception_in_the_with_block_propagates_unwrapped() -> None:
     assert "closed" in repr(peer) and not trio_threads()
 
 
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [(asyncio.CancelledError, "it left"), (SystemExit, "it left"), (KeyError, "connection closed")],
+)
+def test_peer_says_goodbye_unless_its_block_fails(error: type[BaseException], reason: str) -> None:
+    async def main() -> None:
+        network = gb.MemoryNetwork()
+        async with (
+            aio.open_peer(GENESIS, keypair(1), transport=network.transport("ann")) as ann,
+            ann.events() as events,
+        ):
+            options: Any = {"transport": network.transport("bob"), "bootstrap": ["ann"]}
+            with pytest.raises(error):
+                async with aio.open_peer(GENESIS, keypair(2), **options) as bob:
+                    await until(bob, lambda peer: peer.peers())
+                    raise error
+            async for event in events:
+                if isinstance(event, gb.PeerDown):
+                    assert reason in event.reason
+                    break
+
+    asyncio.run(main())
+
+
 @asyncio_test
 async def test_errors_from_opening_propagate_unwrapped(tmp_path: Path) -> None:
     async def refused(key: Any, store: Path | None = None) -> None:

@@ -1,9 +1,11 @@
 """The HTTP API in a network without witnesses: every route works, or names the one that does."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from typing import Any
 
 import pytest
+import trio
 from support.co_op import tea
 from support.trio_peers import keypair, linked_peers, until
 
@@ -84,11 +86,20 @@ async def test_orders_are_amended_and_cancelled_but_never_awaited() -> None:
         assert await api.ok("GET /api/orders") == []
 
 
-async def test_peer_that_says_goodbye_is_not_unreachable() -> None:
+@pytest.mark.parametrize("end", [None, "cancel", KeyboardInterrupt, SystemExit])
+async def test_peer_that_is_stopped_on_purpose_is_not_unreachable(end: Any) -> None:
     genesis, network = gb.Genesis("open", [gb.Market("TEA")]), gb.MemoryNetwork()
     async with linked_peers(1, genesis=genesis, network=network) as (ann,), api_of(ann) as api:
         options = {"transport": network.transport("guest"), "bootstrap": [ann.address]}
-        async with gb.open_peer(genesis, keypair(2), **options):
-            await until(ann.peers, "the guest has linked")
+        with suppress(KeyboardInterrupt, SystemExit), trio.CancelScope() as scope:
+            async with gb.open_peer(genesis, keypair(2), **options):
+                await until(ann.peers, "the guest has linked")
+                if end == "cancel":
+                    scope.cancel()
+                    await trio.sleep_forever()
+                elif end:
+                    raise end
         await until(lambda: not ann.peers(), "the guest has left")
+        await trio.sleep(0.1)
+        assert not ann.running.address_book._table.by_peer[keypair(2).peer_id].is_present
         assert (await api.ok("GET /api/peer"))["unreachable"] == []
