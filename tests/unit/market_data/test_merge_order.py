@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
 import pytest
+from support.lies import Club
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -53,8 +54,7 @@ def test_trades_of_one_millisecond_are_in_merge_order(buyers: tuple[int, int], w
 
 @pytest.mark.parametrize("is_sealed", [False, True], ids=["tentative", "sealed"])
 def test_late_trade_that_is_added_without_an_update_closes_the_candle(is_sealed: bool):
-    genesis = gb.Genesis("shop", [gb.Market("TEA")], checkpoint_every=4)
-    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1, seed=1)
+    cluster = Club(2, witnesses=1, checkpoint_every=4)
     witness, guest = cluster.peers
 
     def trade(index: int, price: int) -> None:
