@@ -317,7 +317,7 @@ def may_be_measure(name: str) -> bool:
     """Return whether a measure may have this setting's name, in a run that lacks the setting.
     Stored rows may have such measures, since they can be older than these settings.
     """
-    return name in ("genesis", "load.programs", "repair") or name.startswith(PARAMS)
+    return name in ("dialable", "genesis", "load.programs", "repair") or name.startswith(PARAMS)
 
 
 def canonical(value: Any) -> str:

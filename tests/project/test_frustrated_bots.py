@@ -48,10 +48,6 @@ def market_maker():
     return partial(make_market, printed("examples/market_maker.py"))
 
 
-def lockstep():
-    return printed("examples/study/lockstep.py").programs(1, 0)[0]
-
-
 def student():
     return partial(printed("examples/classroom_auction.py").quote, "bea", mug="MUG", margin=1)
 
@@ -78,7 +74,6 @@ BOTS = {
     "ladder": Bot(example("trade", "live_ladder", rng=random), "TEA", 25),
     "three processes": Bot(example("trade", "three_processes", rng=random), "TEA", 10),
     "market maker": Bot(market_maker, "TEA", 4, limit=40),
-    "lockstep": Bot(lockstep, "TEA", 2),
     "student": Bot(student, "MUG", 1),
 }
 AMPLE = gb.Funds(quantity=10**6, cash=10**8)

@@ -48,13 +48,6 @@ def test_blind_push_follows_the_residue_law(example):
 
 
 @pytest.mark.soak
-def test_programs_in_lockstep_have_the_rollbacks_that_the_guide_states(example):
-    found = experiments.run(example("study", "lockstep.toml"), results="results")
-    shares = [line["median"] for line in found.summary("taken_back_0s")]
-    assert shares == pytest.approx([0.27, 0], abs=0.03)
-
-
-@pytest.mark.soak
 def test_constrained_traders_reach_97_per_cent_efficiency_on_quick_links(example):
     scenario = example("zero_intelligence", "study.toml")
     for key in "sweep", "cases", "small", "show":

@@ -50,6 +50,12 @@ STEPS: list[Step] = [
         "checkpoint_every=8, witnesses=[testing.peer_key(0)]",
         "name a stand-in",
     ),
+    Step(
+        "tests/project/test_published_results.py",
+        "[0.27, 0]",
+        "[0, 0]",
+        quote="They started together, which caused rollbacks that no real network has.",
+    ),
 ]
 
 MOVED: dict[str, str] = {}

@@ -116,9 +116,10 @@ def test_parameter_without_its_prefix_is_pointed_to_params():
         scenario.from_mapping({"follow": 1, "push": Picky, "sweep": {"skipped": [1, 2]}})
 
 
-def test_repair_timer_is_reported_as_replaced():
+def test_repair_timer_is_refused_without_repair():
     study = scenario.from_mapping({"follow": 1, "repair": False, "gossip": {"pull_us": 5}})
-    assert check_values(study) == ["warning: repair = false replaces gossip.pull_us"]
+    with pytest.raises(gb.UsageError, match="repair = false replaces it"):
+        check_values(study)
 
 
 def test_object_instead_of_its_class_is_refused():

@@ -100,9 +100,20 @@ def test_programs_leave_settings_without_effect_unused():
         ("play", "follow"),
     ],
 )
-def test_setting_that_a_function_replaces_gets_a_warning(key, replaced):
+def test_setting_that_a_function_replaces_is_refused_unless_another_run_applies_it(key, replaced):
     def warnings(*functions):
         return check_values(scenario.from_mapping({replaced: 2, "sweep": {key: functions}}))
 
-    assert warnings("default", "a:b") == [f"warning: {key} = 'a:b' replaces {replaced}"]
+    cause = f"{key} = 'a:b' replaces it"
+    warning = f"warning: in some runs, {replaced} has no effect: {cause}"
+    assert warnings("default", "a:b") == [warning]
     assert warnings("default") == []
+    with pytest.raises(gb.UsageError, match=f"no run used {replaced} = 2; .*\n  {cause}"):
+        warnings("a:b")
+
+
+def test_more_authors_than_any_run_has_peers_are_refused():
+    study = {"load": {"seconds": 1, "authors": 8}}
+    assert check_values(scenario.from_mapping(study | {"sweep": {"peers": [4, 8]}})) == []
+    with pytest.raises(gb.UsageError, match="no run has more than 4 peers"):
+        check_values(scenario.from_mapping(study | {"peers": 4}))

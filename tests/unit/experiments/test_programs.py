@@ -16,6 +16,7 @@ from support.programs import run_python
 import gossipbook as gb
 from gossipbook.experiments import scenario
 from gossipbook.experiments.preflight import check_values
+from gossipbook.experiments.worlds import _programs
 from gossipbook.experiments.worlds.__main__ import execute
 from gossipbook.experiments.worlds._watching import Finality, Submit
 
@@ -23,6 +24,12 @@ pytestmark = pytest.mark.long
 
 CALLS = []
 """What the programs of the latest run have noted."""
+
+
+@pytest.fixture(autouse=True)
+def exact_starts(monkeypatch):
+    """Most expected measures are worked out from the times at which the programs act."""
+    monkeypatch.setattr(_programs, "STAGGER_S", 0)
 
 
 def genesis(peers, closes_s=None):
@@ -58,6 +65,14 @@ async def quote(peer):
 
 def quoters(peers):
     return dict.fromkeys(range(peers), quote)
+
+
+async def note_start(peer):
+    CALLS.append(trio.current_time())
+
+
+def starters(peers):
+    return dict.fromkeys(range(peers), note_start)
 
 
 async def note_life(peer):
@@ -123,6 +138,10 @@ async def books(cluster):
         "busted": sum(peer.statistics().busted_trades for peer in cluster.members),
         "running": len(cluster.members),
     }
+
+
+def link_counts(cluster):
+    return {"links": [len(peer.peers()) for peer in cluster.members]}
 
 
 def named(function):
@@ -303,6 +322,21 @@ def test_day_at_rest_has_the_same_trades_and_no_measure_of_traffic(capsys):
     assert "warning" not in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("seconds", "limit_s"), [(8.0, 1.0), (2.0, 0.5)])
+def test_programs_start_staggered_also_after_a_restart(seconds, limit_s, monkeypatch):
+    monkeypatch.undo()
+    restart = [{"s": 1.2, "do": "crash", "share": 1.0}, {"s": 1.2, "do": "restart"}]
+    measured(starters, load={"seconds": seconds}, at=restart)
+    for began_s, starts_s in (2.0, CALLS[:3]), (3.2, CALLS[3:]):
+        assert len({round(start_s, 3) for start_s in starts_s}) == 3
+        assert began_s <= min(starts_s) and max(starts_s) <= began_s + limit_s + 0.01
+
+
+def test_peers_behind_nat_link_only_to_the_dialable_one():
+    assert check_values(scenario.from_mapping(settings_of(dialable=1))) == []
+    assert measured(dialable=1, measures=named(link_counts))["links"] == [2, 1, 1]
+
+
 def test_run_that_never_rests_says_so(capsys):
     assert measured(quoters, load={"rest": True})["rested_s"] == 0
     assert "warning: load.rest had no effect" in capsys.readouterr().err
@@ -339,7 +373,7 @@ def test_broken_run_fails_with_its_cause(programs, changes, message):
     ("events", "texts"),
     [
         ([{"do": "split"}], ["the run itself healed a partition"]),
-        ([{"do": "churn", "share_per_s": 0.0001}], ["at: churn has crashed no peer"]),
+        ([{"do": "churn", "share_per_s": 0.0001}], ["at.0.do has no effect: churn has crashed"]),
         ([{"do": "split"}, {"do": "heal"}, {"do": "churn", "share_per_s": 1}], []),
     ],
 )

@@ -239,6 +239,11 @@ def test_measures_may_be_named_like_the_settings_of_programs():
     assert not any(name.startswith("run.") for name in found.rows[0])
 
 
+def test_stored_measure_may_be_named_dialable():
+    found = play("return {'dialable': cluster.seed}", seeds=3)
+    assert [line["median"] for line in found.summary("dialable")] == [2]
+
+
 def test_saved_default_settings_give_the_runs_of_the_defaults():
     saved = asdict(gb.GossipConfig())
     lines = [f"gossip.{name} = {json.dumps(value)}" for name, value in saved.items()]
@@ -260,11 +265,34 @@ def test_sweep_compares_a_set_fanout_with_the_default():
     assert found.figure(x="gossip.fanout", y="all_s").axes
 
 
-def test_own_push_warns_of_the_fanout_and_has_no_measures_of_it(capsys):
+def test_own_push_has_no_measures_of_the_fanout():
     Path("ideas.py").write_text("def flood(sender, author, candidates, random): return candidates")
-    (row,) = run(follow=1, push="ideas:flood", gossip={"fanout": 1}).rows
+    (row,) = run(follow=1, push="ideas:flood").rows
     assert (row["fanout"], row["push_model_s"]) == (None, None)
-    assert "replaces gossip.fanout" in capsys.readouterr().err
+
+
+def test_value_that_no_run_has_applied_is_refused_with_the_cause():
+    rule = {"regions": [0, 1], "latency_ms": [5, 9], "loss": 0}
+    with pytest.raises(gb.UsageError, match=r"no run used link.loss = 0.5; .*\n  between replaces"):
+        run(follow=1, regions=2, between=[rule], sweep={"link.loss": [0, 0.5]})
+
+
+def test_baseline_of_a_sweep_may_leave_an_event_without_effect(capsys):
+    found = run(follow=1, at=[{"s": 0, "do": "slow", "ms": 1}], sweep={"at.0.ms": [0, 50]})
+    assert len(found.rows) == 2
+    assert "in 1 of 2 runs, at.0.do has no effect" in capsys.readouterr().err
+
+
+def test_peers_behind_nat_link_only_to_the_dialable_ones():
+    body = "return {'ends': sum(b > 1 for a in range(2, 6) for _, b in cluster.links_of(a))}"
+    rows = play(body, peers=6, sweep={"dialable": [2, 6]}).rows
+    assert {row["dialable"]: row["ends"] > 0 for row in rows} == {2: False, 6: True}
+
+
+@pytest.mark.parametrize("dialable", [0, 3, True, 0.5, [0]])
+def test_dialable_must_be_a_number_of_peers(dialable):
+    with pytest.raises(gb.UsageError, match="with an open port, from 1 to peers = 2"):
+        run(follow=1, dialable=dialable)
 
 
 def test_push_function_receives_a_parameter_without_a_default():

@@ -9,6 +9,7 @@ from support.repetition import repeated
 import gossipbook as gb
 from gossipbook.experiments import command_line, scenario
 from gossipbook.experiments.worlds import _overtime, simulated
+from gossipbook.experiments.worlds.__main__ import execute
 from gossipbook.experiments.worlds._links import links
 from gossipbook.experiments.worlds._settings import RunSettings
 
@@ -61,27 +62,7 @@ def test_rule_applies_to_both_directions_unless_the_other_has_its_own(rules, bac
         ({"link.function": f"{__name__}:lossy"}, "beyond the model's range"),
         ({"at": [{"s": 0, "do": f"{__name__}:worsen"}]}, "beyond the model's range"),
         ({"link.tcp": True, "regions": 2, "between": [THERE | {"loss": 0.2}]}, "model's range"),
-        ({"regions": 2}, "regions has no effect"),
-        ({"regions": 2, "between": [THERE, THERE]}, "only the last applies"),
-        ({"regions": 2, "between": [THERE], "apart_ms": 5}, "between replaces apart_ms"),
-        (RULED | RING | {"regions": 4, "apart_ms": 5, "between": AROUND}, "replaces apart_ms"),
-        (RULED | LATENCY, "between replaces link.latency_ms"),
-        (RULED | LATENCY | RING, "between replaces link.latency_ms"),
-        (RULED | {"link.loss": 0.1, "between": [THERE | {"loss": 0}]}, "replaces link.loss"),
-        ({"regions": 3, "between": [THERE | {"regions": [0, 2]}]}, "region 2 starts without"),
-        ({"at": [{"s": 0, "do": "churn"}]}, "churn has crashed no peer"),
-        ({"watch": ["finality"]}, "set witnesses"),
-        ({"at": [{"s": 0, "do": "heal"}]}, "heal has no effect"),
-        ({"at": [{"s": 0, "do": "restart"}]}, "restart has no effect"),
-        ({"at": [{"s": 0, "do": "slow", "ms": ms} for ms in (20, 0)]}, "slowdowns add up"),
-        ({"at": [{"s": 0, "do": "slow", "ms": 0, "every_s": 0.1}]}, "slowdowns add up"),
-        ({"at": [{"s": 0, "do": "slow", "ms": 20, "count": 0}]}, "selects no peer"),
-        ({"at": [{"s": 0, "do": "slow", "ms": 20, "share": 0}]}, "selects no peer"),
         ({"at": [{"s": 0, "do": do} for do in ("split", "split", "heal")]}, "replaces an earlier"),
-        (
-            {"peers": 4, "at": [ONE_WAY | {"bridge": 1}, {"s": 0, "do": "heal"}]},
-            "one_way has no effect",
-        ),
         ({"at": [{"s": 0, "do": "split"}]}, "the run itself healed a partition"),
         ({"repair": False, "link.loss": 1.0}, "the limit of 10 s cut short settled_s"),
     ],
@@ -91,7 +72,41 @@ def test_run_warns_once(changes, text):
     settings = settings_of(**changes)
     simulated.run(settings, 1)
     (warning,) = settings.warnings
-    assert text in warning
+    assert text in warning and not settings.ignored
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("changes", "name", "cause"),
+    [
+        ({"regions": 2}, "regions", "set apart_ms or between"),
+        ({"regions": 2, "between": [THERE, THERE]}, "between.0.regions", "a later rule"),
+        (RULED | {"apart_ms": 5}, "apart_ms", "between replaces it"),
+        (RULED | RING | {"regions": 4, "apart_ms": 5, "between": AROUND}, "apart_ms", "between"),
+        (RULED | LATENCY, "link.latency_ms", "between replaces it"),
+        (RULED | LATENCY | RING, "link.latency_ms", "between replaces it"),
+        (RULED | {"link.loss": 0.1, "between": [THERE | {"loss": 0}]}, "link.loss", "between"),
+        ({"regions": 3, "between": [THERE | {"regions": [0, 2]}]}, "between.0.regions", "no peer"),
+        ({"at": [{"s": 0, "do": "churn"}]}, "at.0.do", "churn has crashed no peer"),
+        ({"watch": ["finality"]}, "watch", "set witnesses"),
+        ({"at": [{"s": 0, "do": "heal"}]}, "at.0.do", "no partition"),
+        ({"at": [{"s": 0, "do": "restart"}]}, "at.0.do", "no peer that is down"),
+        ({"at": [{"s": 0, "do": "slow", "ms": ms} for ms in (20, 0)]}, "at.1.do", "add up"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 0, "every_s": 0.1}]}, "at.0.do", "add up"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 20, "count": 0}]}, "at.0.do", "selects no peer"),
+        ({"at": [{"s": 0, "do": "slow", "ms": 20, "share": 0}]}, "at.0.do", "selects no peer"),
+        (
+            {"peers": 4, "at": [ONE_WAY | {"bridge": 1}, {"s": 0, "do": "heal"}]},
+            "at.0.one_way",
+            "has a bridge",
+        ),
+    ],
+)
+def test_setting_without_effect_counts_as_unused(changes, name, cause):
+    result = execute({"world": "simulated", "settings": settings_of(**changes), "seed": 1})
+    (warning,) = result["warnings"]
+    assert name in result["unused"]
+    assert warning.startswith(f"{name} has no effect: ") and cause in warning
 
 
 @pytest.mark.long
