@@ -106,7 +106,7 @@ class Requests(Component):
                     self._add(_Request(entry, payload))
 
     def _add(self, request: _Request) -> None:
-        waiting = self._waiting.setdefault(request.entry.author, deque(maxlen=MAX_WAITING))
+        waiting = self._waiting.setdefault(request.entry.key, deque(maxlen=MAX_WAITING))
         if isinstance(request.payload, Withdrawal):
             for earlier in list(waiting):
                 if any(map(request.payload.ends, approved_in(earlier.payload))):

@@ -7,8 +7,8 @@ its own store may hold more than it, or less, and learns which only when it has 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
+from gossipbook.log_ids import LogId
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.util.plurals import plural
@@ -24,7 +24,7 @@ class Losses:
     """The number of the continuation's first checkpoint."""
     busted_count: int = 0
     """The number of tentative trades that the closing seals have rolled back."""
-    heads: Mapping[PeerId, Head] = field(default_factory=dict)
+    heads: Mapping[LogId, Head] = field(default_factory=dict)
     """The heads of the logs with unsealed entries, which the continuation may lack."""
     doubtful_count: int = 0
     """The number of tentative trades that closing seals of another store may have rolled back."""

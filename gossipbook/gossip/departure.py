@@ -21,7 +21,7 @@ from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching, News
 from gossipbook.gossip.push import PushGossip
-from gossipbook.identity import PeerId
+from gossipbook.log_ids import LogId
 from gossipbook.overlay.flow_control import slowest_round_trip_us
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
@@ -47,7 +47,7 @@ class Departure(Component):
         self._fetching = fetching
         self._push = push
         self._anti_entropy = anti_entropy
-        self._lengths: dict[PeerId, int] = {}  # of all logs, when the departure began
+        self._lengths: dict[LogId, int] = {}  # of all logs, when the departure began
         # Earlier runs have reported their own entries.
         self._confirmed_length = self._replica.head(self._own_id).length
         self._outbox.add_timer("depart", self._offer_entries)
@@ -85,7 +85,7 @@ class Departure(Component):
                 self._anti_entropy.request_heads(link, including=authors)
         self._outbox.after("depart", RETRY_US + slowest_round_trip_us(links))
 
-    def _lacking_authors(self, link: Link) -> list[PeerId]:
+    def _lacking_authors(self, link: Link) -> list[LogId]:
         """Return the authors whose entries the link may lack. Ours count until it reports them."""
         authors = [
             author
@@ -96,7 +96,7 @@ class Departure(Component):
             authors.append(self._own_id)
         return [author for author in authors if not self._has_ended(author)]
 
-    def _has_ended(self, author: PeerId) -> bool:
+    def _has_ended(self, author: LogId) -> bool:
         return self._replica.is_closed(author) or self._replica.head(author).forked_at is not None
 
     def _keep_confirmation(self, link: Link) -> None:

@@ -27,7 +27,7 @@ from typing import NamedTuple
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import LinkId
-from gossipbook.identity import PeerId
+from gossipbook.log_ids import LogId
 from gossipbook.overlay.flow_control import Mark
 from gossipbook.randomness import SeededRandom
 
@@ -101,10 +101,10 @@ class Requests:
 
     _config: GossipConfig
     _random: SeededRandom
-    _due_us: dict[PeerId, int] = field(default_factory=dict)  # by author: when to request
-    _wanted: dict[PeerId, int] = field(default_factory=dict)  # by author: the target length
-    in_flight: dict[PeerId, list[Range]] = field(default_factory=dict)
-    _queues: dict[LinkId, dict[PeerId, None]] = field(default_factory=dict)
+    _due_us: dict[LogId, int] = field(default_factory=dict)  # by author: when to request
+    _wanted: dict[LogId, int] = field(default_factory=dict)  # by author: the target length
+    in_flight: dict[LogId, list[Range]] = field(default_factory=dict)
+    _queues: dict[LinkId, dict[LogId, None]] = field(default_factory=dict)
     _queues_due_us: int = _NEVER_US  # when the queues are served next
     _link_load: dict[LinkId, int] = field(default_factory=dict)  # entries in flight
     _answered_us: dict[LinkId, int] = field(default_factory=dict)  # time of the latest response
@@ -112,7 +112,7 @@ class Requests:
     wake_us: int | None = None
     """When ``expired`` and ``plan`` should be called next; may be early, never late."""
 
-    def want(self, author: PeerId, due_us: int, length: int = WHOLE_LOG) -> None:
+    def want(self, author: LogId, due_us: int, length: int = WHOLE_LOG) -> None:
         """Schedule a request for the author's log up to ``length``, at ``due_us`` at the latest."""
         scheduled_us = self._due_us.get(author)
         if length > self._wanted.get(author, 0):
@@ -122,7 +122,7 @@ class Requests:
             if self.wake_us is None or due_us < self.wake_us:
                 self.wake_us = due_us
 
-    def on_log_extended(self, author: PeerId, length: int) -> bool:
+    def on_log_extended(self, author: LogId, length: int) -> bool:
         """Cancel the scheduled request if the log has reached the wanted length. Return whether
         ``wake_us`` may have changed.
         """
@@ -141,9 +141,9 @@ class Requests:
         self.wake_us = None if wake_us == _NEVER_US else wake_us
 
     @property
-    def authors(self) -> list[PeerId]:
+    def authors(self) -> list[LogId]:
         """The authors with missing entries, whether requested yet or not."""
-        authors: dict[PeerId, object] = {**self._due_us, **self.in_flight}
+        authors: dict[LogId, object] = {**self._due_us, **self.in_flight}
         for queue in self._queues.values():
             authors.update(queue)
         return list(authors)
@@ -152,7 +152,7 @@ class Requests:
         """Return whether logs are queued until the link has room for a request."""
         return bool(self._queues.get(link))
 
-    def dequeue(self, link: LinkId, now_us: int, *, keep: Container[PeerId] = ()) -> None:
+    def dequeue(self, link: LinkId, now_us: int, *, keep: Container[LogId] = ()) -> None:
         """Plan the logs in a link's queue anew, because it now claims only those in ``keep``."""
         for author in [author for author in self._queues.get(link, ()) if author not in keep]:
             self._leave_queues(author)
@@ -173,8 +173,8 @@ class Requests:
         return is_few and request.size_bytes <= SMALL_BYTES and not request.is_probe
 
     def expired(
-        self, now_us: int, may_arrive: Callable[[PeerId, Range], bool] = lambda *_: False
-    ) -> list[tuple[PeerId, LinkId]]:
+        self, now_us: int, may_arrive: Callable[[LogId, Range], bool] = lambda *_: False
+    ) -> list[tuple[LogId, LinkId]]:
         """Drop the requests that have timed out, and return (author, link) for each. If
         ``may_arrive`` returns True for a request, that request gets more time instead.
         """
@@ -204,7 +204,7 @@ class Requests:
         extended_us = self._answered_us[request.link] + self._config.fetch_timeout_us
         return max(request.deadline_us, extended_us)
 
-    def received(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> None:
+    def received(self, author: LogId, link: LinkId, first: int, end: int, now_us: int) -> None:
         """Record that the entries [first, end) were received on ``link``. Call ``arrived`` once
         they are verified.
         """
@@ -215,7 +215,7 @@ class Requests:
                 ranges[at] = request._replace(received_end=end)
                 self._answered_us[link] = now_us
 
-    def arrived(self, author: PeerId, link: LinkId, first: int, end: int, now_us: int) -> bool:
+    def arrived(self, author: LogId, link: LinkId, first: int, end: int, now_us: int) -> bool:
         """Record that the entries [first, end) arrived on ``link``. Return whether any of the
         entries had been requested from that link.
         """
@@ -244,12 +244,12 @@ class Requests:
             self._set_wake()
         return after != before
 
-    def drop_overdue(self, author: PeerId, is_overdue: Callable[[Range], bool]) -> None:
+    def drop_overdue(self, author: LogId, is_overdue: Callable[[Range], bool]) -> None:
         """Drop the author's small, overdue requests before their deadline, to retry them."""
         if author in self.in_flight:
             self._keep(author, lambda request: not (self.is_small(request) and is_overdue(request)))
 
-    def on_unavailable(self, author: PeerId, link: LinkId) -> None:
+    def on_unavailable(self, author: LogId, link: LinkId) -> None:
         """Drop the requests for an author's entries that the link turns out not to hold."""
         if author in self.in_flight:
             self._keep(author, lambda request: request.link != link)
@@ -272,12 +272,12 @@ class Requests:
         self,
         now_us: int,
         *,
-        have: Callable[[PeerId], int],
-        claims: Callable[[PeerId], list[tuple[LinkId, int]]],
-        next_missing: Callable[[PeerId, int], int],
+        have: Callable[[LogId], int],
+        claims: Callable[[LogId], list[tuple[LinkId, int]]],
+        next_missing: Callable[[LogId, int], int],
         timeout_us: Callable[[LinkId], int],
-        offer: Callable[[LinkId, PeerId, int], Offer] = lambda *_: Offer(),
-    ) -> dict[LinkId, list[tuple[PeerId, int, int]]]:
+        offer: Callable[[LinkId, LogId, int], Offer] = lambda *_: Offer(),
+    ) -> dict[LinkId, list[tuple[LogId, int, int]]]:
         """Return the requests to send now, as (author, first, count) by link.
 
         - ``have``: the local length of a log.
@@ -287,13 +287,13 @@ class Requests:
         - ``timeout_us``: the timeout of a request to a link.
         - ``offer``: how many entries fit a link's window, given its bytes in flight.
         """
-        planned: dict[LinkId, list[tuple[PeerId, int, int]]] = {}
+        planned: dict[LinkId, list[tuple[LogId, int, int]]] = {}
         room: dict[LinkId, int] = {}  # entries that this plan may still request from each link
         config = self._config
         requested_bytes = self.requested_bytes()
 
         def sources_from(
-            first: int, author: PeerId, claimed: list[tuple[LinkId, int]]
+            first: int, author: LogId, claimed: list[tuple[LinkId, int]]
         ) -> list[_Source]:
             """Return the links that claim the entry ``first``, and have room for a request."""
             sources = []
@@ -309,7 +309,7 @@ class Requests:
                     sources.append(_Source(link, end, offered))
             return sources
 
-        def request_log(author: PeerId) -> list[LinkId]:
+        def request_log(author: LogId) -> list[LinkId]:
             """Plan the requests for one log. Return the busy links for which the rest must wait."""
             ranges = self.in_flight.get(author, [])
             claimed = claims(author)
@@ -348,7 +348,7 @@ class Requests:
         self._set_wake()
         return planned
 
-    def _serve_due(self, request_log: Callable[[PeerId], list[LinkId]], now_us: int) -> None:
+    def _serve_due(self, request_log: Callable[[LogId], list[LinkId]], now_us: int) -> None:
         authors = [author for author, due_us in self._due_us.items() if due_us <= now_us]
         for author in authors:
             busy_links = request_log(author)
@@ -361,7 +361,7 @@ class Requests:
                 self._queues.setdefault(link, {})[author] = None
                 self._queues_due_us = min(self._queues_due_us, now_us + BUSY_US)
 
-    def _serve_queues(self, request_log: Callable[[PeerId], list[LinkId]], now_us: int) -> None:
+    def _serve_queues(self, request_log: Callable[[LogId], list[LinkId]], now_us: int) -> None:
         for link, queue in self._queues.items():
             for author in list(queue):
                 busy_links = request_log(author)
@@ -373,7 +373,7 @@ class Requests:
         self._queues = {link: queue for link, queue in self._queues.items() if queue}
         self._queues_due_us = now_us + BUSY_US if self._queues else _NEVER_US
 
-    def _leave_queues(self, author: PeerId) -> None:
+    def _leave_queues(self, author: LogId) -> None:
         for queue in self._queues.values():
             queue.pop(author, None)
 
@@ -385,7 +385,7 @@ class Requests:
         limit = config.chunk_entries * config.fetches_per_link
         return min(config.chunk_entries, limit - self._link_load.get(link, 0))
 
-    def _keep(self, author: PeerId, keep: Callable[[Range], bool]) -> None:
+    def _keep(self, author: LogId, keep: Callable[[Range], bool]) -> None:
         before = self.in_flight[author]
         kept = [request for request in before if keep(request)]
         if kept:

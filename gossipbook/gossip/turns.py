@@ -26,8 +26,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
+from gossipbook.log_ids import LogId
 from gossipbook.overlay.link import Link, PerLink
 
 WAIT_US = 100_000
@@ -59,19 +59,19 @@ class Turns:
     def __init__(self) -> None:
         self._is_redundant = PerLink(lambda _: False)
         """Whether the link has pushed a duplicate, since we last waited for it in vain."""
-        self._missed = PerLink(lambda _: dict[PeerId, int]())
+        self._missed = PerLink(lambda _: dict[LogId, int]())
         """For each author, the log length for which we have waited in vain. Only a duplicate of
         that log lets us wait for it again, so one member's entries cannot keep delaying another's.
         """
         self._waits: deque[Wait] = deque()
 
-    def on_duplicate(self, link: Link, author: PeerId, length: int) -> None:
+    def on_duplicate(self, link: Link, author: LogId, length: int) -> None:
         """Record that the link has pushed entries up to this length, which we already had."""
         self._is_redundant[link] = True
         if length >= self._missed[link].get(author, 0):
             self._missed[link].pop(author, None)
 
-    def sends_first(self, link: Link, author: PeerId) -> bool:
+    def sends_first(self, link: Link, author: LogId) -> bool:
         """Return whether we wait for the other end of this link before we forward an entry."""
         return link.dialled and self._is_redundant[link] and author not in self._missed[link]
 

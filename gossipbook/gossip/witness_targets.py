@@ -23,6 +23,7 @@ from gossipbook.gossip.targets import PUSH, Targets
 from gossipbook.gossip.turns import Wait
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
+from gossipbook.log_ids import LogId
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.mesh import NO_MESH
 from gossipbook.overlay.status_flags import StatusFlag
@@ -116,7 +117,7 @@ class WitnessTargets(Targets):
         links, witnesses = self._peering.links.values(), self._replica.sealed.membership.witnesses
         return self._own_id in witnesses or any(link.peer_id not in witnesses for link in links)
 
-    def _choose(self, lacking: list[Link], author: PeerId) -> list[Link]:
+    def _choose(self, lacking: list[Link], author: LogId) -> list[Link]:
         """Our own entries go to every linked witness."""
         if self.is_hub:
             return self._fan_out(lacking, always_to=RELIES_ON_HUB)

@@ -19,6 +19,7 @@ from gossipbook.encoding import decode, encode
 from gossipbook.errors import InvalidEntry
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Header, SignedHeader
+from gossipbook.log_ids import LogId, key_of_log
 
 MAX_PROOF_BYTES = 640
 
@@ -39,10 +40,15 @@ def fork_seq(network_id: bytes, first: Header, second: Header) -> int | None:
 class ForkProof:
     """A portable proof that ``author`` signed two histories that differ at ``seq``."""
 
-    author: PeerId
+    author: LogId
     seq: int
     first: SignedHeader
     second: SignedHeader
+
+    @property
+    def key(self) -> PeerId:
+        """The key that has signed both histories."""
+        return key_of_log(self.author)
 
     def __repr__(self) -> str:
         return f"<ForkProof {short(self.author)} at seq {self.seq}>"

@@ -17,7 +17,6 @@ from zlib import crc32
 
 import cbor2
 
-from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
     ENTRY_OVERHEAD_BYTES,
     NO_ENTRY,
@@ -26,6 +25,7 @@ from gossipbook.log.entry import (
     pack_dependencies,
     restore_entry,
 )
+from gossipbook.log_ids import LogId
 
 PAGE_ENTRIES = 128
 PAGE_BYTES = 16_384
@@ -166,7 +166,7 @@ class PagedEntries(Sequence[Entry]):
     __slots__ = ("_author", "_network_id", "packed_count", "pages", "recent")
 
     def __init__(
-        self, author: PeerId, network_id: bytes, pages: Sequence[Page], recent: list[Entry]
+        self, author: LogId, network_id: bytes, pages: Sequence[Page], recent: list[Entry]
     ) -> None:
         self._author = author
         self._network_id = network_id
@@ -269,7 +269,7 @@ class PagedEntries(Sequence[Entry]):
 
 
 @lru_cache(DECODED_PAGES)
-def _entries_of(page: Page, author: PeerId, network_id: bytes) -> list[Entry]:
+def _entries_of(page: Page, author: LogId, network_id: bytes) -> list[Entry]:
     entries, prev = [], page.prev
     for seq, effective_hlc, fields in page.fields():
         entry = restore_entry(network_id, author, seq, prev, *fields)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import trio
 
-from gossipbook.identity import PeerId
+from gossipbook.log_ids import LogId
 from gossipbook.peer.driver import Driver
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.util.clocks import is_virtual_time
@@ -141,7 +141,7 @@ class CacheKeeper:
             if await in_thread(self._file.write, logs, records):
                 self._saved_count = applied_count
 
-    def _is_stored(self, lengths: Mapping[PeerId, int]) -> bool:
+    def _is_stored(self, lengths: Mapping[LogId, int]) -> bool:
         """Return whether the store has each log up to its length, as the next start needs."""
         stored = {log.author: log.length for log in self._store.logs()}
         return all(stored.get(author, 0) >= length for author, length in lengths.items())

@@ -133,8 +133,8 @@ def _leads_of_held_logs(peer: PeerView) -> Iterator[tuple[int, PeerId]]:
     for author in {*islice(held, MAX_UNLINKED_AUTHORS), *filter(held.__contains__, linked)}:
         last = replica.logs[author].entries[-1]
         lead_us = (hlc_milliseconds(last.effective_hlc) - protocol.present_ms) * 1_000
-        if author in linked or lead_us <= reach_us:
-            yield lead_us, author
+        if last.key in linked or lead_us <= reach_us:
+            yield lead_us, last.key
 
 
 def _slow_link(peer: PeerView) -> str | None:

@@ -24,6 +24,7 @@ from typing import NamedTuple
 import trio
 
 from gossipbook.framework.events import CORRUPT_COPY
+from gossipbook.log_ids import key_of_log
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.remote_log import NO_LOG
 from gossipbook.peer import inspection
@@ -132,7 +133,8 @@ class DifferenceNotices:
         for author in protocol.linked_peers:
             waiting = delivery.first_waiting(author)
             if missing := delivery.missing_dependencies(waiting):
-                name, other = self._peer.name_of(author), self._peer.name_of(min(missing))
+                name = self._peer.name_of(author)
+                other = self._peer.name_of(key_of_log(min(missing)))
                 text = (
                     f"orders of {name} are held back, because they follow orders of {other} that "
                     f"no linked peer has delivered: read the log of {name}"

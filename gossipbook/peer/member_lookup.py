@@ -12,7 +12,7 @@ def find_key(peer: PeerView, text: str) -> PeerId:
 
     A name that this peer has overridden still works, because other witnesses' commands contain it.
     """
-    keys = [*known_keys(peer), *peer.replica.logs]
+    keys = [*known_keys(peer), *peer.replica.authors()]
     try:
         return find_member(text, names=peer.all_names, keys_of=peer.keys_of, known_keys=keys)
     except UsageError:
@@ -27,7 +27,7 @@ def known_keys(peer: PeerView) -> list[PeerId]:
     membership = peer.membership
     writers = membership.members
     if writers is None:
-        writers = tuple(key for key in peer.replica.logs if not peer.replica.is_closed(key))
+        writers = tuple(key for key in peer.replica.authors() if not peer.replica.is_closed(key))
     keys = {*writers, *membership.witnesses}
     for proposal in membership.proposals:
         if key := new_key(proposal.change):

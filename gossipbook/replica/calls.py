@@ -79,7 +79,7 @@ def calls_in(entry: Entry) -> Iterator[Call]:
     for client_id, group in groupby(entry.client_ids):
         count = len(list(group))
         if client_id:
-            yield Call(entry.author, client_id, entry.seq, first, count)
+            yield Call(entry.key, client_id, entry.seq, first, count)
         first += count
 
 

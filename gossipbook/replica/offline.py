@@ -10,6 +10,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.pages import PagedEntries
+from gossipbook.log_ids import LogId
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import PagedState, StoredState, restored
 from gossipbook.util.progress import Progress, stage
@@ -40,7 +41,7 @@ def stored_entries(genesis: Genesis, stored: StoredState) -> Iterator[Entry]:
     if not isinstance(stored, PagedState):
         yield from stored.entries
         return
-    recent: dict[PeerId, list[Entry]] = {author: [] for author in stored.prefixes}
+    recent: dict[LogId, list[Entry]] = {author: [] for author in stored.prefixes}
     for entry in stored.entries:
         recent[entry.author].append(entry)
     for author, prefix in stored.prefixes.items():

@@ -8,6 +8,7 @@ warning can tell the user why the orders do not become final.
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Warn
 from gossipbook.identity import short
+from gossipbook.log_ids import key_of_log
 from gossipbook.overlay.access import Access
 from gossipbook.overlay.pings import Pings
 
@@ -31,7 +32,7 @@ class StrandedLog(Component):
         waiting = delivery.first_waiting(self._own_id)
         if not waiting or self._has_warned or self._access.is_catching_up:
             return
-        for key in delivery.missing_dependencies(waiting):
+        for key in map(key_of_log, delivery.missing_dependencies(waiting)):
             if not (self._replica.may_write(key) or self._replica.is_retired(key)):
                 self._has_warned = True
                 self._outbox.put(Warn(STRANDED.format(key=short(key)), is_grave=True))

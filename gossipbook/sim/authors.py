@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from gossipbook.identity import PeerId, short
+from gossipbook.log_ids import LogId
 from gossipbook.sim.gossiper import EntryRef
 
 STRANGER_BYTES = 6
@@ -18,7 +19,7 @@ class Authors:
     """Numbers the keys of a cluster. A peer's first key has its index; all others are negative."""
 
     def __init__(self) -> None:
-        self._numbers: dict[PeerId, int] = {}
+        self._numbers: dict[LogId, int] = {}
         self._peers: dict[PeerId, int] = {}
 
     def add(self, key: PeerId, *, peer: int, is_first: bool) -> None:
@@ -27,11 +28,11 @@ class Authors:
             self._numbers[key] = peer if is_first else ~len(self._numbers)
             self._peers[key] = peer
 
-    def ref(self, author: PeerId, seq: int) -> EntryRef:
+    def ref(self, author: LogId, seq: int) -> EntryRef:
         """Return an entry's name. It consists of integers, so sets of names iterate repeatably."""
         return EntryRef(self.number(author), seq)
 
-    def number(self, author: PeerId) -> int:
+    def number(self, author: LogId) -> int:
         number = self._numbers.get(author)
         if number is None:  # an adversary has invented the key
             number = ~int.from_bytes(b"\x01" + author[:STRANGER_BYTES])

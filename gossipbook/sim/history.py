@@ -12,8 +12,8 @@ from enum import Enum
 from math import inf
 
 from gossipbook.framework.interface import LinkId
-from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.log_ids import LogId
 from gossipbook.replica.stored import Write
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.simulated_peer import SimulatedPeer
@@ -137,7 +137,7 @@ class History:
             emptied = dict.fromkeys(self.lengths.get(peer.index, ()), 0)
             self._note(peer.index, emptied | self._read_lengths(peer, peer.replica.logs), at_s)
 
-    def _read_lengths(self, peer: SimulatedPeer, authors: Iterable[PeerId]) -> dict[int, int]:
+    def _read_lengths(self, peer: SimulatedPeer, authors: Iterable[LogId]) -> dict[int, int]:
         logs = peer.replica.logs if peer.alive else {}
         return {self._authors.number(key): logs[key].length for key in authors if key in logs}
 

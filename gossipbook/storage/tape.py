@@ -220,7 +220,7 @@ class TapeReader:
     def _apply_seal(self, final: FinalSeal, approved: list[Entry]) -> TapeSeal:
         """Apply a seal's fork proofs and approvals to the membership."""
         before, network_id = self._membership, self.genesis.network_id
-        closed = [ForkProof.decode(proof, network_id).author for proof in final.seal.proofs]
+        closed = [ForkProof.decode(proof, network_id).key for proof in final.seal.proofs]
         self._closed.update(closed)
         self._level = level_after(self._level, final.seal)
         approvals = approvals_in(sorted(approved, key=merge_key), self._level)
@@ -258,12 +258,12 @@ class TapeReader:
     def _link_entry(self, entry: Entry) -> None:
         length, head, latest_hlc = self._heads.get(entry.author, LogBegin())
         effective = max(entry.hlc, latest_hlc + 1)
-        key = (effective, entry.author, entry.seq)
+        key = (effective, entry.key, entry.seq)
         problem = ""
         members = self._membership.members
-        if members is not None and entry.author not in members:
+        if members is not None and entry.key not in members:
             problem = "its author is not a member"
-        elif entry.author in self._closed:
+        elif entry.key in self._closed:
             problem = "a seal has closed its author's log"
         elif (entry.seq, entry.prev) != (length, head):
             problem = f"the entry does not continue its author's log of {length} entries"

@@ -94,7 +94,7 @@ class BookRecheck:
             entry = self.entries[self._next]
             commands: KeyedCommands
             if entry.seq == MAX_SEQ:
-                commands = self.engine.closing(entry.author, self.market.index)
+                commands = self.engine.closing(entry.key, self.market.index)
                 self.closings[entry.id] = commands
             else:
                 commands = self._revision.commands_in(entry.decoded)

@@ -185,10 +185,10 @@ class Roster:
             if not statements:
                 self.activity_count += 1
             if isinstance(payload, Withdrawal):
-                self._withdraw(entry.author, payload)
+                self._withdraw(entry.key, payload)
             for statement in statements:
                 if _is_plausible(statement, number, is_retired):
-                    self._count(entry.author, statement, membership)
+                    self._count(entry.key, statement, membership)
 
     def _withdraw(self, witness: PeerId, withdrawal: Withdrawal) -> None:
         for kind in (Kind.PROPOSED_NAME, Kind.PROPOSED_SUCCESSOR):

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple
 
-from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
+from gossipbook.log_ids import LogId
 from gossipbook.replica.packed.rows import Row, after, before, key_of, pack_rows, split, unpack_rows
 
 
@@ -32,14 +32,14 @@ class Backlog:
         self.chunk_size = chunk_size
         self.chunks: list[_Chunk] = []
         self.row_count = 0
-        self.first_seqs: dict[PeerId, int] = {}
+        self.first_seqs: dict[LogId, int] = {}
         """The seq of each author's first row."""
-        self.voids: dict[PeerId, MergeKey] = {}
+        self.voids: dict[LogId, MergeKey] = {}
         """The key of each author's first void entry. Without seals, none becomes valid again."""
         self.mark: MergeKey | None = None
         """The lowest merge key that has changed; None if the backlog is empty."""
 
-    def concerns(self, author: PeerId) -> bool:
+    def concerns(self, author: LogId) -> bool:
         return author in self.first_seqs or author in self.voids
 
     def add(self, rows: list[Row]) -> None:

@@ -1,8 +1,8 @@
 """One market's deep changes: decides what goes to its backlog, and runs the replay of that."""
 
-from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, MergeKey
 from gossipbook.log.merge import merge_key
+from gossipbook.log_ids import LogId
 from gossipbook.replica.market import Update
 from gossipbook.replica.packed.backlog import Backlog
 from gossipbook.replica.packed.history import PackedHistory
@@ -60,7 +60,7 @@ class LateChanges:
             self.backlog.void(key)
             self.live.backlog_mark = self.backlog.mark
 
-    def set_aside(self, writer: PeerId | None, local_ms: int) -> None:
+    def set_aside(self, writer: LogId | None, local_ms: int) -> None:
         """Move the pending changes to the backlog, unless they all fit in place. The writer's
         entries and other fresh ones bypass it if they can; the replay would undo older ones again.
         """
@@ -85,13 +85,13 @@ class LateChanges:
             self.backlog.add(rows_of(run, self.live.revision))
         self.live.backlog_mark = self.backlog.mark
 
-    def _take_pending(self) -> dict[PeerId, list[Entry]]:
+    def _take_pending(self) -> dict[LogId, list[Entry]]:
         """Move the pending removals to the backlog, and return the added entries by author."""
         added, removed = self.live.order.take_pending()
         self.live.waiting_commands = 0
         for key in removed:
             self.backlog.void(key)
-        runs: dict[PeerId, list[Entry]] = {}
+        runs: dict[LogId, list[Entry]] = {}
         for entry in added:
             runs.setdefault(entry.author, []).append(entry)
         return runs

@@ -19,6 +19,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.frontier import Frontier
+from gossipbook.log_ids import LogId
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
@@ -55,7 +56,7 @@ class Packer:
     def __init__(
         self,
         *,
-        logs: Mapping[PeerId, AuthorLog],
+        logs: Mapping[LogId, AuthorLog],
         frontier: Frontier,
         table: MarketTable,
         delivery: DeliveryQueue,
@@ -80,7 +81,7 @@ class Packer:
         self.is_old = False
         self.tidy_at = self.windows.young
         """The number of commands and entries at which to call ``tidy``."""
-        self.growing: dict[PeerId, None] = {}
+        self.growing: dict[LogId, None] = {}
         """The authors whose logs may have entries to pack."""
         self.own_calls = PackedCalls()
         self.cached_count = 0
@@ -203,7 +204,7 @@ class Packer:
         """Return whether a replay is running that had begun by this time."""
         return any(late.is_replaying and late.began_us <= began_us for late in self._waiting)
 
-    def is_voiding(self, author: PeerId) -> bool:
+    def is_voiding(self, author: LogId) -> bool:
         """Return whether a book may still have void entries of this author."""
         return any(author in late.backlog.voids for late in self._waiting)
 
@@ -375,7 +376,7 @@ class Packer:
         self.on_repair()
 
     def _repair(
-        self, late: LateChanges, sound: Segments, lengths: Mapping[PeerId, int]
+        self, late: LateChanges, sound: Segments, lengths: Mapping[LogId, int]
     ) -> Update | None:
         """Give a market the ``sound`` segments, which cover each log up to its length."""
         if late.live.order.has_changed:

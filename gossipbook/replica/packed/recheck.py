@@ -10,8 +10,8 @@ from contextlib import suppress
 from itertools import accumulate
 
 from gossipbook.book.digest import MarketDigest
-from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
+from gossipbook.log_ids import LogId
 from gossipbook.replica.divergence.book_recheck import (
     MARKET_COST_US,
     BookRecheck,
@@ -37,8 +37,8 @@ class LogsAtCut:
 
     def __init__(
         self,
-        logs: Mapping[PeerId, AuthorLog],
-        lengths: Mapping[PeerId, int],
+        logs: Mapping[LogId, AuthorLog],
+        lengths: Mapping[LogId, int],
         table: MarketTable,
         histories: Sequence[PackedHistory],
     ) -> None:

@@ -18,8 +18,8 @@ from operator import is_
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.undone import changed_between
-from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
+from gossipbook.log_ids import LogId
 from gossipbook.replica.market import Changes, Update
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
 from gossipbook.replica.packed.history import PackedHistory
@@ -223,7 +223,7 @@ class Replay:
         return update, self._reader.rest()
 
 
-def _without_void(rows: list[Row], voids: Mapping[PeerId, MergeKey]) -> list[Row]:
+def _without_void(rows: list[Row], voids: Mapping[LogId, MergeKey]) -> list[Row]:
     if not voids:
         return rows
     return [row for row in rows if key_of(row) < voids.get(row[1][0], END)]

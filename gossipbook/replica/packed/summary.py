@@ -25,6 +25,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.frontier import Head
 from gossipbook.log.pages import Page, add_to_pages
+from gossipbook.log_ids import LogId
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.rows import pack_rows, rows_of
@@ -62,7 +63,7 @@ class Summary:
     """The decoded records. A new one describes an empty replica."""
 
     def __init__(self) -> None:
-        self.logs: dict[PeerId, LogSummary] = {}
+        self.logs: dict[LogId, LogSummary] = {}
         self.markets: dict[int, MarketSummary] = defaultdict(MarketSummary)
         self.own_calls = PackedCalls()
 
@@ -89,7 +90,7 @@ def summarize(
 
 
 def _log_records(
-    author: PeerId, pages: list[Page], recent: Sequence[Entry], head_id: EntryId
+    author: LogId, pages: list[Page], recent: Sequence[Entry], head_id: EntryId
 ) -> Iterator[bytes]:
     add_to_pages(pages, recent)
     for at in range(0, len(pages), RECORD_ITEMS):

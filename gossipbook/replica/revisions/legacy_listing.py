@@ -42,7 +42,7 @@ class LegacyListings:
         """Count the approvals in the entries of a seal."""
         for entry, listing in decode_approvals(entries, [Tag.LEGACY_LISTING], authors=witnesses):
             assert isinstance(listing, LegacyListing)
-            author = entry.author
+            author = entry.key
             authors = self._approved_by.get(listing.market, [])
             if author in authors:
                 continue

@@ -22,6 +22,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import restore_entry
+from gossipbook.log_ids import LogId
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.storage.sqlite.files import (
     READ_ERRORS,
@@ -182,7 +183,7 @@ def copy_archive(
     target: sqlite3.Connection,
     genesis: Genesis,
     checkpoint: Checkpoint,
-    authors: Mapping[PeerId, AuthorRow],
+    authors: Mapping[LogId, AuthorRow],
     bases: Sequence[Checkpoint],
 ) -> bool:
     """Copy the rows before ``checkpoint`` from a corrupt file into its replacement. ``authors``
@@ -218,7 +219,7 @@ def _has_gap(
     source: sqlite3.Connection,
     target: sqlite3.Connection,
     checkpoint: Checkpoint,
-    authors: Mapping[PeerId, AuthorRow],
+    authors: Mapping[LogId, AuthorRow],
     starts: Sequence[Checkpoint],
 ) -> bool:
     query = "SELECT count(*) FROM entries WHERE author = ? AND seq < ?"

@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from gossipbook.identity import PeerId
 from gossipbook.log.pages import PackedPrefix
+from gossipbook.log_ids import LogId
 from gossipbook.replica.packed.summary import LogSummary, Summary
 from gossipbook.storage.sqlite.schema import AuthorRow, checksum_of
 
@@ -24,7 +24,7 @@ class Cached(NamedTuple):
     """The content of a cache."""
 
     summary: Summary
-    stored: Mapping[PeerId, tuple[int, int]]
+    stored: Mapping[LogId, tuple[int, int]]
     """The length and ``rows_crc`` of each log in the store, which may be ahead of the summary."""
 
 
