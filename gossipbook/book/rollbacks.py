@@ -21,7 +21,7 @@ from typing import Literal, TypeAlias
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.events import Accepted, Cancelled, Event, Rejected, Replaced, Trade
-from gossipbook.encoding import MAX_INTEGER
+from gossipbook.log_ids import FIRST_CLOSING_NUMBER
 
 Reason: TypeAlias = Literal[
     "late-order",
@@ -54,9 +54,6 @@ EXPLANATIONS: dict[str, str] = {
 """The human-readable text for each reason."""
 
 _LATE = {"late-order", "late-cancel", "reordered"}
-
-_FIRST_CLOSING_SEQ = MAX_INTEGER // 2
-"""No log is this long. The cancels that close a log count down from ``MAX_INTEGER``."""
 
 
 def with_reason(undone: Iterable[Event], reason: Reason) -> dict[str, str]:
@@ -204,6 +201,6 @@ def _reason_for_change(before: Event, outcome: Event) -> Reason | None:
 
 def _lateness_of(outcome: Event) -> Reason:
     """Return the reason for the rollbacks that a new command with this outcome causes."""
-    if outcome.command_id.seq >= _FIRST_CLOSING_SEQ:
+    if outcome.command_id.seq >= FIRST_CLOSING_NUMBER:
         return "author-ended"
     return "late-order" if isinstance(outcome, Accepted | Replaced) else "late-cancel"

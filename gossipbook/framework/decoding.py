@@ -11,6 +11,7 @@ from typing import Any
 from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import HEAD_BYTES, Head, unpack_heads
+from gossipbook.log_ids import FurtherLogId, LogId, is_log_id
 from gossipbook.replica.divergence.cuts import Cut
 
 MAX_HEADS = 1_024
@@ -34,6 +35,11 @@ def read_bytes(value: Any, size: int | None = None) -> bytes:
 
 def read_peer_id(value: Any) -> PeerId:
     return PeerId(read_bytes(value, 32))
+
+
+def read_log_id(value: Any) -> LogId:
+    require(is_log_id(read_bytes(value)), "expected the id of a log")
+    return FurtherLogId(value)
 
 
 def read_int(value: Any) -> int:

@@ -17,6 +17,8 @@ This covers the entries of other authors too, since our entries and seals depend
 refuse to confirm, so the driver limits the wait.
 """
 
+from itertools import islice
+
 from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching, News
@@ -48,8 +50,8 @@ class Departure(Component):
         self._push = push
         self._anti_entropy = anti_entropy
         self._lengths: dict[LogId, int] = {}  # of all logs, when the departure began
-        # Earlier runs have reported their own entries.
-        self._confirmed_length = self._replica.head(self._own_id).length
+        # By own log. Earlier runs have reported their own entries.
+        self._confirmed: dict[LogId, int] = {self._own_id: self._replica.head(self._own_id).length}
         self._outbox.add_timer("depart", self._offer_entries)
         peering.link_lost_callbacks.append(self._keep_confirmation)
 
@@ -57,8 +59,10 @@ class Departure(Component):
         """Start to offer the present entries, and our own that are still being written."""
         self._lengths = {head.author: head.length for head in self._replica.frontier.heads()}
         for link in self._peering.member_links():
-            if link.peer_id in self._lengths:  # it cannot ask us at its own departure
-                self._outbox.send(link.id, News(runs=(), heads=(self._replica.head(link.peer_id),)))
+            for log in islice(self._replica.key_logs.of(link.peer_id), 1):
+                if log.author in self._lengths:  # it cannot ask us at its own departure
+                    head = self._replica.head(log.author)
+                    self._outbox.send(link.id, News(runs=(), heads=(head,)))
         self._offer_entries()
 
     @property
@@ -67,15 +71,16 @@ class Departure(Component):
         return not any(map(self._lacking_authors, self._peering.member_links()))
 
     def unconfirmed(self) -> range:
-        """Return the sequence numbers of the entries that this process has signed, and that neither
-        a seal nor a link has confirmed.
+        """Return the seqs of the entries that this process has signed in its present log, and that
+        neither a seal nor a link has confirmed.
         """
         for link in self._peering.member_links():
             self._keep_confirmation(link)
-        log = self._replica.logs.get(self._own_id)
-        if log is None or self._has_ended(self._own_id):
+        own, first_seq = self._replica.writing
+        log = self._replica.logs.get(own)
+        if log is None or self._has_ended(own):
             return range(0)
-        return range(max(self._confirmed_length, log.sealed_length), log.length)
+        return range(max(first_seq, self._confirmed.get(own, 0), log.sealed_length), log.length)
 
     def _offer_entries(self) -> None:
         self._push.push_before_leaving()
@@ -92,16 +97,16 @@ class Departure(Component):
             for author, length in self._lengths.items()
             if link.presumed_length(author) < length
         ]
-        if self._fetching.reported_own_length[link] < self._replica.head(self._own_id).length:
-            authors.append(self._own_id)
+        own = self._replica.writing.log
+        if self._fetching.reported_own_length(link, own) < self._replica.head(own).length:
+            authors.append(own)
         return [author for author in authors if not self._has_ended(author)]
 
     def _has_ended(self, author: LogId) -> bool:
         return self._replica.is_closed(author) or self._replica.head(author).forked_at is not None
 
     def _keep_confirmation(self, link: Link) -> None:
+        own = self._replica.writing.log
         # Capped, so that a false claim does not cover later entries.
-        held = min(
-            self._fetching.reported_own_length[link], self._replica.head(self._own_id).length
-        )
-        self._confirmed_length = max(self._confirmed_length, held)
+        held = min(self._fetching.reported_own_length(link, own), self._replica.head(own).length)
+        self._confirmed[own] = max(self._confirmed.get(own, 0), held)

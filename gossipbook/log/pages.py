@@ -25,7 +25,7 @@ from gossipbook.log.entry import (
     pack_dependencies,
     restore_entry,
 )
-from gossipbook.log_ids import LogId
+from gossipbook.log_ids import LogId, numbered
 
 PAGE_ENTRIES = 128
 PAGE_BYTES = 16_384
@@ -147,7 +147,7 @@ class PackedPrefix:
         if entry.seq != len(self.bytes_until) - 1 or hlc >= below_hlc:
             return False
         self._hlc = hlc
-        entry.merge_key = hlc, entry.author, entry.seq
+        entry.merge_key = hlc, *numbered(entry.author, entry.seq)
         self._unpacked.append(entry)
         self.bytes_until.append(self.bytes_until[-1] + entry.size_bytes)
         if len(self._unpacked) >= PAGE_ENTRIES:
@@ -254,7 +254,7 @@ class PagedEntries(Sequence[Entry]):
                         signature=signature,
                         entry_id=NO_ENTRY,
                     )
-                    entry.merge_key = effective_hlc, self._author, seq
+                    entry.merge_key = effective_hlc, *numbered(self._author, seq)
                     found.append(entry)
         return found + self._recent_between(first, end)
 
@@ -273,7 +273,7 @@ def _entries_of(page: Page, author: LogId, network_id: bytes) -> list[Entry]:
     entries, prev = [], page.prev
     for seq, effective_hlc, fields in page.fields():
         entry = restore_entry(network_id, author, seq, prev, *fields)
-        entry.merge_key = effective_hlc, author, seq
+        entry.merge_key = effective_hlc, *numbered(author, seq)
         entries.append(entry)
         prev = entry.id
     return entries

@@ -15,6 +15,7 @@ from gossipbook.book.level import Key
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.log_ids import numbered
 
 _CALL = Struct(">32sQQBB")
 """The fields of a ``Call``. Its length is stored minus one, so that 256 fits into a byte."""
@@ -79,7 +80,8 @@ def calls_in(entry: Entry) -> Iterator[Call]:
     for client_id, group in groupby(entry.client_ids):
         count = len(list(group))
         if client_id:
-            yield Call(entry.key, client_id, entry.seq, first, count)
+            key, number = numbered(entry.author, entry.seq)
+            yield Call(key, client_id, number, first, count)
         first += count
 
 

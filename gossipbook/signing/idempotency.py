@@ -51,7 +51,7 @@ class OwnCalls:
 
     def _find_packed(self, client_id: int) -> Call | None:
         packer = self._replica.packer
-        seq = None if packer is None else packer.own_calls.seq_of(client_id)
+        seq = None if packer is None else next(packer.own_calls.numbers_of(client_id), None)
         if seq is None:
             return None
         found = None

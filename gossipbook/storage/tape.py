@@ -37,6 +37,7 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, Vote, pack_votes, unpack_votes
+from gossipbook.log_ids import numbered
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
 from gossipbook.replica.levels import first_level, level_after
 from gossipbook.replica.member_changes import Replace
@@ -258,7 +259,7 @@ class TapeReader:
     def _link_entry(self, entry: Entry) -> None:
         length, head, latest_hlc = self._heads.get(entry.author, LogBegin())
         effective = max(entry.hlc, latest_hlc + 1)
-        key = (effective, entry.key, entry.seq)
+        key = (effective, *numbered(entry.author, entry.seq))
         problem = ""
         members = self._membership.members
         if members is not None and entry.key not in members:

@@ -20,8 +20,8 @@ from gossipbook.log.entry import encode_run, sign_entry, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import FINAL
 from gossipbook.protocol.messages import encode_message
-from gossipbook.replica import replica, seal_builder
-from gossipbook.replica.replica import MAX_HELD_BYTES
+from gossipbook.replica import key_logs, seal_builder
+from gossipbook.replica.key_logs import MAX_HELD_BYTES
 
 CHEAT = 4
 BID = Placement(0, BUY, price=1, quantity=1, order_type=IOC)
@@ -186,7 +186,7 @@ def test_peers_hold_back_a_bounded_amount_of_one_author(reason):
 
 
 def test_peer_takes_sealed_entries_beyond_the_limit_although_its_clock_holds_them_back(monkeypatch):
-    monkeypatch.setattr(replica, "MAX_HELD_BYTES", 500)
+    monkeypatch.setattr(key_logs, "MAX_HELD_BYTES", 500)
     club, _ = running_club()
     club.set_clock_offset(4, -3_600)
     club.partition({4})
@@ -206,7 +206,7 @@ def test_peer_takes_sealed_entries_beyond_the_limit_although_its_clock_holds_the
 @pytest.mark.parametrize("witnesses", [0, 4])
 def test_backlog_of_many_times_the_limit_converges_after_a_partition(witnesses, monkeypatch):
     """Two authors alternate, so each backlog depends on the other. Their clocks are ahead."""
-    monkeypatch.setattr(replica, "MAX_HELD_BYTES", 1_000)
+    monkeypatch.setattr(key_logs, "MAX_HELD_BYTES", 1_000)
     club, _ = running_club(peers=6, witnesses=witnesses)
     club.partition({4, 5})
     for author in (4, 5):

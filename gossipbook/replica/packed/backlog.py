@@ -1,6 +1,6 @@
 """The backlog: the changes that wait for a market's deep replay, and their reader.
 
-Late entries are packed at once, so that a download never piles up decoded ones. An author's rows
+Late entries are packed at once, so that a download never piles up decoded ones. A log's rows
 here follow all its applied ones, so the books have a prefix of each log.
 """
 
@@ -9,20 +9,20 @@ from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple
 
 from gossipbook.log.entry import MergeKey
-from gossipbook.log_ids import LogId
+from gossipbook.log.merge import log_of
+from gossipbook.log_ids import LogId, located
 from gossipbook.replica.packed.rows import Row, after, before, key_of, pack_rows, split, unpack_rows
 
 
 class _Chunk(NamedTuple):
-    """Consecutive rows of one author."""
+    """Consecutive rows of one log."""
 
     first: MergeKey
     row_count: int
     data: bytes
 
     def rows(self) -> Iterator[Row]:
-        _, author, _ = self.first
-        yield from unpack_rows(self.data, [author])
+        yield from unpack_rows(self.data, [log_of(self.first)])
 
 
 class Backlog:
@@ -33,9 +33,9 @@ class Backlog:
         self.chunks: list[_Chunk] = []
         self.row_count = 0
         self.first_seqs: dict[LogId, int] = {}
-        """The seq of each author's first row."""
+        """The seq of each log's first row."""
         self.voids: dict[LogId, MergeKey] = {}
-        """The key of each author's first void entry. Without seals, none becomes valid again."""
+        """The key of each log's first void entry. Without seals, none becomes valid again."""
         self.mark: MergeKey | None = None
         """The lowest merge key that has changed; None if the backlog is empty."""
 
@@ -43,13 +43,14 @@ class Backlog:
         return author in self.first_seqs or author in self.voids
 
     def add(self, rows: list[Row]) -> None:
-        """Add the next rows of one author."""
+        """Add the next rows of one log."""
         for piece in split(rows, self.chunk_size):
-            _, author, _ = first = key_of(piece[0])
-            self.add_chunk(_Chunk(first, len(piece), pack_rows(piece, {author: 0})))
+            first = key_of(piece[0])
+            self.add_chunk(_Chunk(first, len(piece), pack_rows(piece, {log_of(first): 0})))
 
     def add_chunk(self, chunk: _Chunk) -> None:
-        _, author, seq = chunk.first
+        _, key, number = chunk.first
+        author, seq = located(key, number)
         self.chunks.append(chunk)
         self.row_count += chunk.row_count
         self.first_seqs.setdefault(author, seq)
@@ -57,7 +58,7 @@ class Backlog:
 
     def void(self, key: MergeKey) -> None:
         """Void an entry and its successors."""
-        _, author, _ = key
+        author = log_of(key)
         self.voids[author] = min(key, self.voids.get(author, key))
         self.mark = min(self.mark or key, key)
 
@@ -86,7 +87,8 @@ class BacklogReader:
     def admit(self, cursor: MergeKey) -> None:
         """Look at the new rows. The replay has passed the entries up to ``cursor``."""
         for chunk in self._backlog.chunks[self._seen_count :]:
-            if chunk.first <= cursor or self._room <= 0 or self._missed.concerns(chunk.first[1]):
+            follows_missed = self._missed.concerns(log_of(chunk.first))
+            if chunk.first <= cursor or self._room <= 0 or follows_missed:
                 self._missed.add_chunk(chunk)
             else:
                 heappush(self._heap, (before(chunk.first), chunk.rows()))

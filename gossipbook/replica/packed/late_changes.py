@@ -1,8 +1,9 @@
 """One market's deep changes: decides what goes to its backlog, and runs the replay of that."""
 
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, MergeKey
 from gossipbook.log.merge import merge_key
-from gossipbook.log_ids import LogId
+from gossipbook.log_ids import LogId, located
 from gossipbook.replica.market import Update
 from gossipbook.replica.packed.backlog import Backlog
 from gossipbook.replica.packed.history import PackedHistory
@@ -50,7 +51,8 @@ class LateChanges:
 
     def void(self, key: MergeKey) -> None:
         """Void an entry and its successors, if this market has any of them."""
-        _, author, seq = key
+        _, signer, number = key
+        author, seq = located(signer, number)
         unpacked = self.live.order.entries_from(0)
         if (
             author in self.backlog.first_seqs
@@ -60,18 +62,20 @@ class LateChanges:
             self.backlog.void(key)
             self.live.backlog_mark = self.backlog.mark
 
-    def set_aside(self, writer: LogId | None, local_ms: int) -> None:
+    def set_aside(self, writer: PeerId | None, local_ms: int) -> None:
         """Move the pending changes to the backlog, unless they all fit in place. The writer's
         entries and other fresh ones bypass it if they can; the replay would undo older ones again.
         """
         if self.fits_in_place():
             return
         live = self.live
-        for author, run in self._take_pending().items():
+        for run in self._take_pending().values():
             rows = rows_of(run, live.revision)
             is_fresh = run[0].time_ms >= local_ms - self._windows.recent_ms
             has_room = live.waiting_commands + len(rows) <= self._windows.in_place
-            if (author == writer or (is_fresh and has_room)) and self._may_bypass_backlog(run[0]):
+            if (run[0].key == writer or (is_fresh and has_room)) and self._may_bypass_backlog(
+                run[0]
+            ):
                 live.waiting_commands += len(rows)
                 for entry in run:
                     live.order.add(entry)

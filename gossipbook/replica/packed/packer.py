@@ -19,7 +19,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.frontier import Frontier
-from gossipbook.log_ids import LogId
+from gossipbook.log_ids import LogId, key_of_log
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
@@ -129,7 +129,7 @@ class Packer:
             return
         backlogs = {late.live.index: late.backlog for late in self._markets}
         for entries in fill_backlogs(backlogs, log, seqs, self._table):
-            if log.author == self._owner:
+            if key_of_log(log.author) == self._owner:
                 self.own_calls.add(entries)
             if self.between_steps is not None:
                 self.between_steps()
@@ -152,7 +152,7 @@ class Packer:
             packed = log.pack(
                 limit=limit, below_hlc=below_hlc, kept_bytes=self.windows.recent_bytes
             )
-            if author == self._owner:
+            if key_of_log(author) == self._owner:
                 self.own_calls.add(packed)
             if log.packed_length == log.length:
                 del self.growing[author]
@@ -226,7 +226,7 @@ class Packer:
 
     def _holds_own_entries(self, late: LateChanges) -> bool:
         """Return whether a backlog has entries that must never wait, as after a recovery."""
-        return self._deferrals.writer in late.backlog.first_seqs
+        return self._deferrals.writer in map(key_of_log, late.backlog.first_seqs)
 
     def step(self, moment: Moment) -> list[Update]:
         """Advance one running replay by a short step. The markets take turns."""

@@ -12,6 +12,7 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.reports import CommandRecord
 from gossipbook.genesis import Market
+from gossipbook.genesis.timestamps import time_at
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.final_position import unpack_position
@@ -194,8 +195,9 @@ class PackedReads:
         self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int
     ) -> list[OrderStatus]:
         found = self._live.engine.closed_by(author, last, now_ms, final_ms)
-        for segment, length, _ in self.segments.visits_of(author):
-            if last is not None and sum([order.order_id.seq >= length for order in found]) >= last:
+        for segment, _ in self.segments.visits_of(author):
+            end = time_at(hlc_milliseconds(segment.last_key[0]))
+            if last is not None and sum([order.time > end for order in found]) >= last:
                 break  # all orders of this and earlier segments are older
             if own := self._excerpt(segment, author):
                 found += own.closed.values()

@@ -19,6 +19,7 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.undone import changed_between
 from gossipbook.log.entry import MergeKey
+from gossipbook.log.merge import log_of
 from gossipbook.log_ids import LogId
 from gossipbook.replica.market import Changes, Update
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
@@ -226,4 +227,4 @@ class Replay:
 def _without_void(rows: list[Row], voids: Mapping[LogId, MergeKey]) -> list[Row]:
     if not voids:
         return rows
-    return [row for row in rows if key_of(row) < voids.get(row[1][0], END)]
+    return [row for row in rows if (key := key_of(row)) < voids.get(log_of(key), END)]

@@ -4,7 +4,7 @@ import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, groupby, islice, repeat
-from operator import sub
+from operator import itemgetter, sub
 from typing import Any, TypeAlias
 
 import cbor2
@@ -14,6 +14,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
 from gossipbook.replica.market import CorruptHistory
 from gossipbook.replica.revisions.market_table import Revision
 
@@ -75,7 +76,8 @@ def entries_of(rows: Iterable[Row], revision: Revision) -> list[Entry]:
     """Return stand-ins for the entries of these rows, with only what a live market reads."""
     entries = []
     for merge_key, group in groupby(rows, key_of):
-        hlc, author, seq = merge_key
+        hlc, key, number = merge_key
+        author, seq = located(key, number)
         entry = Entry(
             author=author,
             seq=seq,
@@ -99,29 +101,51 @@ def play(engine: MatchingEngine, rows: Iterable[Row]) -> None:
         apply(key, command, hlc >> 16, 0, hlc & 0xFFFF)  # ``Entry.time_ms`` and ``hlc_counter``
 
 
-def pack_rows(rows: Sequence[Row], numbers: Mapping[PeerId, int]) -> bytes:
-    """Pack at least one row. ``numbers`` has each author's index in a table."""
+def pack_rows(rows: Sequence[Row], numbers: Mapping[LogId, int]) -> bytes:
+    """Pack at least one row. ``numbers`` has each log's index in a table."""
     hlcs, keys, commands = zip(*rows, strict=True)
     gaps = [*map(sub, hlcs, (0, *hlcs))]
     lengths = bytes(map(len, commands))
     return pack([gaps, key_codes(keys, numbers), lengths, [*chain.from_iterable(commands)]])
 
 
-def unpack_rows(data: bytes, authors: Sequence[PeerId]) -> list[Row]:
-    """Return the rows that were packed with this table of authors. Raises CorruptHistory."""
+def unpack_rows(data: bytes, authors: Sequence[LogId]) -> list[Row]:
+    """Return the rows that were packed with this table of logs. Raises CorruptHistory."""
     gaps, codes, lengths, fields = unpack(data)
     kinds: Iterator[Any] = map(_KINDS.__getitem__, lengths)
     commands = map(tuple.__new__, kinds, map(islice, repeat(iter(fields)), lengths))
     return [*zip(accumulate(gaps), keys_of(codes, authors), commands, strict=True)]
 
 
-def key_codes(keys: Iterable[Key], numbers: Mapping[PeerId, int]) -> list[int]:
+def key_codes(keys: Iterable[Key], numbers: Mapping[LogId, int]) -> list[int]:
     """Return an integer for each key."""
-    return [numbers[author] << 40 | seq << 8 | index for author, seq, index in keys]
+    return [
+        numbers[author] << 40 | seq << 8 | index
+        if seq < FIRST_FURTHER_NUMBER
+        else _further_code(author, seq, numbers) | index
+        for author, seq, index in keys
+    ]
 
 
-def keys_of(codes: Iterable[int], authors: Sequence[PeerId]) -> list[Key]:
-    return [(authors[code >> 40], code >> 8 & _SEQ_MASK, code & 255) for code in codes]
+def _further_code(key: PeerId, number: int, numbers: Mapping[LogId, int]) -> int:
+    log, seq = located(key, number)
+    return numbers[log] << 40 | seq << 8
+
+
+def keys_of(codes: Iterable[int], authors: Sequence[LogId]) -> list[Key]:
+    starts = [numbered(log, 0) for log in authors]
+    keys = []
+    for code in codes:
+        author, first_number = starts[code >> 40]
+        keys.append((author, first_number + (code >> 8 & _SEQ_MASK), code & 255))
+    return keys
+
+
+def logs_in(keys: Sequence[Key]) -> list[LogId]:
+    """Return a sorted table with the logs of these commands, and with their keys."""
+    logs: set[LogId] = {*map(itemgetter(0), keys)}
+    logs.update([located(key, seq)[0] for key, seq, _ in keys if seq >= FIRST_FURTHER_NUMBER])
+    return sorted(logs)
 
 
 def pack(value: object) -> bytes:

@@ -25,11 +25,13 @@ from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_counter, hlc_milliseconds
 from gossipbook.log.entry import MergeKey
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located
 from gossipbook.replica.packed.rows import (
     Row,
     key_codes,
     key_of,
     keys_of,
+    logs_in,
     pack,
     pack_rows,
     unpack,
@@ -52,9 +54,11 @@ class OwnExcerpt(NamedTuple):
 
 
 class Account(NamedTuple):
-    """An author whose commands are in a segment, or whose orders they change."""
+    """A log whose commands are in a segment, or whose orders they change. The first log of its key
+    then has an account too, with all that the key has traded.
+    """
 
-    author: PeerId
+    author: LogId
     last_seq: int
     """The seq of its last command there, or -1."""
     traded: AuthorTotals
@@ -81,8 +85,8 @@ class Segment:
     last_key: MergeKey
     trade_count: int
     is_timed: bool
-    authors: tuple[PeerId, ...]
-    """The sorted table to which the packed keys refer."""
+    authors: tuple[LogId, ...]
+    """The sorted table of logs to which the packed keys refer."""
     snapshot: bytes
     commands: bytes
     outcomes: bytes
@@ -120,7 +124,7 @@ class Segment:
 
     @staticmethod
     def of_fields(
-        fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[PeerId]]
+        fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[LogId]]
     ) -> "Segment":
         """Return the segment with these ``fields``. Raises EncodingError."""
         if [*map(type, fields)] != [*[int] * 7, bytes, int, list, *[bytes] * 8]:
@@ -165,14 +169,18 @@ class Segment:
 
     def fate_of(self, key: Key) -> int | None:
         """Return what has become of an order; None unless it has closed here, or still rests."""
+        at = _index_in(self.orders, self._code_of(key))
+        return None if at is None else self.fates[at]
+
+    def _code_of(self, key: Key) -> int:
+        """Return the code of a key; -1 if the table lacks its log."""
         author, seq, index = key
-        number = bisect_left(self.authors, author)
-        if self.authors[number : number + 1] != (author,) or not 0 <= index < MAX_COMMANDS:
-            return None
-        (code,) = key_codes([key], {author: number})
-        at = bisect_left(self.orders, code)
-        is_found = seq >= 0 and at < len(self.orders) and self.orders[at] == code
-        return self.fates[at] if is_found else None
+        log, _ = located(author, seq)
+        number = _index_in(self.authors, log)
+        if number is None or seq < 0 or not 0 <= index < MAX_COMMANDS:
+            return -1
+        (code,) = key_codes([key], {log: number})
+        return code
 
     def has_results_of(self, other: "Segment") -> bool:
         """Return whether the same commands have had the same effects in another segment."""
@@ -207,11 +215,12 @@ def pack_segment(
     """Return the segment of an engine that began at the packed ``snapshot``, and has applied
     ``rows``. ``same`` is a segment with these rows, if there is one.
     """
-    results, traded = engine.export(), engine.all_totals()
+    results = engine.export()
+    traded: Mapping[Any, AuthorTotals] = engine.all_totals()
     command_keys = [*map(itemgetter(1), rows)]
-    authors = tuple(sorted(set(map(itemgetter(0), [*command_keys, *results.keys]))))
+    authors = tuple(logs_in([*command_keys, *results.keys]))
     numbers = {author: number for number, author in enumerate(authors)}
-    last_seqs = dict(map(itemgetter(0, 1), command_keys))
+    last_seqs = _last_seqs(command_keys)
     states = _states_by_code(engine, results.closed, numbers)
     orders = sorted(states)
     closed_states = [*map(states.__getitem__, orders)]
@@ -236,11 +245,25 @@ def pack_segment(
     )
 
 
+def _index_in(items: Sequence[Any], item: object) -> int | None:
+    """Return the position of an item in a sorted sequence, or None."""
+    at = bisect_left(items, item)
+    return at if at < len(items) and items[at] == item else None
+
+
+def _last_seqs(keys: Sequence[Key]) -> dict[LogId, int]:
+    """Return the seq of the last command of each log."""
+    last_seqs: dict[LogId, int] = {key: seq for key, seq, _ in keys if seq < FIRST_FURTHER_NUMBER}
+    last_seqs.update([located(key, seq) for key, seq, _ in keys if seq >= FIRST_FURTHER_NUMBER])
+    return last_seqs
+
+
 def _states_by_code(
-    engine: MatchingEngine, closed: Mapping[Key, int], numbers: Mapping[PeerId, int]
+    engine: MatchingEngine, closed: Mapping[Key, int], numbers: Mapping[LogId, int]
 ) -> dict[int, int | None]:
-    """Return the state of each closed order, and None for the resting ones of these authors."""
-    resting = [key for key in engine.resting_keys() if key[0] in numbers]
+    """Return the state of each closed order, and None for the resting ones of these logs."""
+    own = [key for key in engine.resting_keys() if key[0] in numbers]
+    resting = [key for key in own if located(key[0], key[1])[0] in numbers]
     states: dict[int, int | None] = dict.fromkeys(key_codes(resting, numbers))
     states.update(zip(key_codes(closed, numbers), closed.values(), strict=True))
     return states

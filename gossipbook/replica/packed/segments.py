@@ -15,6 +15,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
+from gossipbook.log_ids import LogId, key_of_log, located
 from gossipbook.replica.market import CorruptHistory, UnsealedPast
 from gossipbook.replica.packed.rows import Row, pack, play, unpack
 from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
@@ -24,11 +25,9 @@ _NO_SNAPSHOT = pack(b"")
 
 
 class Visit(NamedTuple):
-    """A segment that concerns an author."""
+    """A segment that concerns a key."""
 
     segment: Segment
-    length: int
-    """The seq after the author's last command in this segment or an earlier one."""
     has_traded: bool
 
 
@@ -48,9 +47,9 @@ class Segments:
         live one, whose memory has had more time to become corrupt.
         """
         self._outcomes = b""
-        # Each author's visits, as length << 32 | segment number << 1 | has traded. Copies of this
+        # Each log's visits, as length << 32 | segment number << 1 | has traded. Copies of this
         # object share the arrays, so none is ever changed.
-        self._visits: dict[PeerId, array[int]] = {}
+        self._visits: dict[LogId, array[int]] = {}
 
     @property
     def last_key(self) -> MergeKey | None:
@@ -73,7 +72,14 @@ class Segments:
 
     @property
     def _past(self) -> Past:
-        return Past(self._outcomes, self._closed_state, self.traded)
+        return self._past_before(len(self.all))
+
+    def _past_before(self, count: int) -> Past:
+        """Return what an engine knows of the first ``count`` segments. It must not see later ones:
+        a cancel may precede its target, if that is in another log.
+        """
+        end = self.all[count - 1].end if count else 0
+        return Past(self._outcomes, partial(self._closed_state, end), self.traded)
 
     def size_after(self, engine: MatchingEngine) -> int:
         """Return the size for a segment that begins where this engine does."""
@@ -123,7 +129,8 @@ class Segments:
         count = self.verified_count + 1
         segment = self.all[count - 1]
         after = self.all[count].snapshot if count < len(self.all) else self.snapshot
-        engine, rows = _engine(self.market, segment.snapshot, self._past), segment.rows()
+        engine = _engine(self.market, segment.snapshot, self._past_before(count - 1))
+        rows = segment.rows()
         for at in range(0, len(rows), self.windows.step):
             yield
             play(engine, rows[at : at + self.windows.step])
@@ -150,32 +157,33 @@ class Segments:
         kept._outcomes = self._outcomes[: kept.command_count]
         return kept
 
-    def _add_traded(self, author: PeerId, traded: AuthorTotals, sign: int) -> None:
+    def _add_traded(self, log: LogId, traded: AuthorTotals, sign: int) -> None:
         if traded != NOTHING:
+            author = key_of_log(log)
             self.traded[author] = add_totals(self.traded.get(author, NOTHING), traded, sign)
 
     # ---------------------------------------------------------------- finding commands and orders
 
-    def length_of(self, author: PeerId) -> int:
-        """Return the seq after an author's last packed command, or 0."""
+    def length_of(self, author: LogId) -> int:
+        """Return the seq after a log's last packed command, or 0."""
         visits = self._visits.get(author)
         return visits[-1] >> 32 if visits else 0
 
     def visits_of(self, author: PeerId) -> Iterator[Visit]:
-        """Yield the segments that concern an author, newest first."""
+        """Yield the segments that concern a key, newest first."""
         for visit in reversed(self._visits.get(author, ())):
-            yield Visit(self._segment_of(visit), visit >> 32, visit & 1 == 1)
+            yield Visit(self._segment_of(visit), visit & 1 == 1)
 
     def with_command(self, key: Key) -> Segment | None:
         """Return the only segment that can have this command, if there is one."""
-        author, seq, _ = key
+        author, seq = located(key[0], key[1])
         visits = self._visits.get(author, ())
         at = bisect_left(visits, seq + 1 << 32)
         return self._segment_of(visits[at]) if at < len(visits) else None
 
     def with_closing(self, key: Key) -> Segment | None:
         """Return the only segment in which this order can have closed, or been rejected."""
-        author, seq, _ = key
+        author, seq = located(key[0], key[1])
         visits = self._visits.get(author, ())
 
         def is_gone(visit: int) -> bool:
@@ -186,9 +194,9 @@ class Segments:
             at = bisect_left(visits, True, lo=at + 1, key=is_gone)
         return self._segment_of(visits[at]) if at < len(visits) else None
 
-    def _closed_state(self, key: Key) -> int | None:
+    def _closed_state(self, end: int, key: Key) -> int | None:
         segment = self.with_closing(key)
-        return None if segment is None else segment.fate_of(key)
+        return None if segment is None or segment.end > end else segment.fate_of(key)
 
     def _segment_of(self, visit: int) -> Segment:
         return self.all[(visit & 0xFFFF_FFFF) >> 1]

@@ -25,10 +25,10 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.frontier import Head
 from gossipbook.log.pages import Page, add_to_pages
-from gossipbook.log_ids import LogId
+from gossipbook.log_ids import FurtherLogId, LogId, is_log_id, key_of_log
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.packed.calls import PackedCalls
-from gossipbook.replica.packed.rows import pack_rows, rows_of
+from gossipbook.replica.packed.rows import logs_in, pack_rows, rows_of
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
 
@@ -55,7 +55,7 @@ class MarketSummary:
     def __init__(self) -> None:
         self.segments: list[Segment] = []
         self.snapshot = b""
-        self.rows: list[tuple[bytes, list[PeerId]]] = []
+        self.rows: list[tuple[bytes, list[LogId]]] = []
         """The packed live commands, in parts, each with its table of authors."""
 
 
@@ -78,11 +78,13 @@ def summarize(
     one by one as they are read, and later changes do not affect them.
     """
     parts: list[Iterator[bytes]] = []
+    own_recent: list[Entry] = []
     for log, head in heads.items():
         recent = log.between(log.packed_length, head.length)
         parts.append(_log_records(log.author, [*log.pages], recent, head.head_id))
-        if log.author == owner:
-            parts.append(_call_records(own_calls.copy(), recent))
+        if key_of_log(log.author) == owner:
+            own_recent += recent
+    parts.append(_call_records(own_calls.copy(), own_recent))
     for live, segments in markets.items():
         if segments.all or live.order:
             parts.append(_market_records(live, [*segments.all], segments.snapshot, [*live.order]))
@@ -114,7 +116,7 @@ def _market_records(
         yield encode([_SEGMENT, index, segment.fields()])
     yield encode([_SNAPSHOT, index, snapshot])
     while rows := rows_of(islice(entries, RECORD_ITEMS), live.revision):
-        authors = sorted({author for _, (author, _, _), _ in rows})
+        authors = logs_in([key for _, key, _ in rows])
         numbers = {author: number for number, author in enumerate(authors)}
         yield encode([_ROWS, index, tuple(authors), pack_rows(rows, numbers)])
 
@@ -122,7 +124,7 @@ def _market_records(
 def read_summary(records: Iterable[bytes]) -> Summary:
     """Decode the records of ``summarize``. Raises EncodingError."""
     summary = Summary()
-    keys: dict[bytes, PeerId] = {}  # so that all segments share one object for each author
+    keys: dict[bytes, LogId] = {}  # so that all segments share one object for each author
     for record in records:
         match decode(record, max_size=len(record)):
             case [int(kind), bytes(author), bytes(head_id), list(table)] if kind == _PAGES:
@@ -153,8 +155,8 @@ def _decode_page(fields: object, *, first: int) -> Page:
     raise EncodingError("a page must be [end, prev, first hlc, last hlc, checksum]")
 
 
-def _keys_in(items: Sequence[object], known: dict[bytes, PeerId]) -> list[PeerId]:
-    keys = [item for item in items if isinstance(item, bytes) and len(item) == 32]
+def _keys_in(items: Sequence[object], known: dict[bytes, LogId]) -> list[LogId]:
+    keys = [item for item in items if isinstance(item, bytes) and is_log_id(item)]
     if len(keys) < len(items):
-        raise EncodingError("an author must have 32 bytes")
-    return [known.setdefault(key, PeerId(key)) for key in keys]
+        raise EncodingError("an author must be the id of a log")
+    return [known.setdefault(key, FurtherLogId(key)) for key in keys]
