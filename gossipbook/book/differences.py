@@ -104,8 +104,7 @@ class _Changes:
             return
         command = history.instructions[position]
         if isinstance(command, Replacement) and command.expires_ms:
-            author, _, _ = history.command_keys[position]
-            self._redated.add((author, command.target_seq, command.target_index))
+            self._redated.add(history.target(position, command))
         if records := history.expiry_records(position):
             span = slice(records.start, records.stop)
             columns = history.keys[span], history.codes[span], history.lots[span]

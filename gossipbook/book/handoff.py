@@ -22,6 +22,12 @@ class Past(NamedTuple):
     """Returns the state of an order that has closed (`carry_over.States`), or None."""
     traded: Mapping[PeerId, AuthorTotals] = {}
     """Each author's trade totals. This is the keeper's own table, so that digests cover it."""
+    first_call: Callable[[Key, int], Key | None] = lambda key, call_id: None
+    """Returns the first command with a command's author and call id (`repeats.py`), or None. It may
+    also return None if that one is in the same log.
+    """
+    original_of: Callable[[Key], Key | None] = lambda key: None
+    """Returns the original of an order that was rejected as a repeat, or None."""
 
 
 class Results(NamedTuple):

@@ -54,7 +54,8 @@ class Placement(NamedTuple):
     """A new order. `price` 0 means a market order, whose `order_type` is IOC.
 
     `expires_ms` is the expiry in milliseconds since 1970, or 0 for none. A negative value is a
-    duration, which `dated` converts to a time when the command is signed.
+    duration, which `dated` converts to a time when the command is signed. `call_id` is not encoded,
+    but derived from the client id (`repeats.py`); 0 without one.
     """
 
     market: int
@@ -63,6 +64,7 @@ class Placement(NamedTuple):
     quantity: int
     order_type: int
     expires_ms: int = 0
+    call_id: int = 0
 
 
 class Cancellation(NamedTuple):
@@ -85,6 +87,7 @@ class Replacement(NamedTuple):
     quantity: int
     reduce_by: int
     expires_ms: int = 0
+    call_id: int = 0
 
 
 class OversizedPlacement(Placement):
@@ -124,8 +127,10 @@ def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Plac
         is_longer = command.expires_ms > closes_ms
     else:
         is_longer = command.order_type in RESTING_TYPES and not 0 < command.expires_ms <= closes_ms
-    # The expiry is the last field of both; `_replace` would take longer than matching the order.
-    return _new_tuple(type(command), (*command[:-1], closes_ms)) if is_longer else command
+    if not is_longer:
+        return command
+    # Both kinds end in the same two fields; `_replace` would take longer than matching the order.
+    return _new_tuple(type(command), (*command[:-2], closes_ms, command.call_id))
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
@@ -211,7 +216,9 @@ def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...
     commands = tuple(
         [
             # A limit order without an expiry; this is 0.2 us faster than the constructor.
-            _new_tuple(Placement, (*item[1:], 0)) if len(item) == 6 else _KINDS[item[0]](*item[1:])
+            _new_tuple(Placement, (*item[1:], 0, 0))
+            if len(item) == 6
+            else _KINDS[item[0]](*item[1:])
             for item in items
         ]
     )
@@ -344,11 +351,11 @@ def _to_array(instruction: Instruction) -> list[Encodable]:
     if isinstance(instruction, Cancellation):
         return [_CANCEL, *instruction]
     if isinstance(instruction, Replacement):
-        array: list[Encodable] = [_REPLACE, *instruction]
+        array: list[Encodable] = [_REPLACE, *instruction[:-1]]
     elif instruction.price == 0:
         return [_MARKET_ORDER, instruction.market, instruction.side, instruction.quantity]
     else:
-        array = [_LIMIT_ORDER, *instruction]
+        array = [_LIMIT_ORDER, *instruction[:-1]]
     if not instruction.expires_ms:
         array.pop()  # the expiry is optional
     return array

@@ -6,7 +6,7 @@ long for a single item. So what is rare in a segment is also kept in decoded for
 
 import zlib
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
@@ -19,6 +19,7 @@ from gossipbook.book.handoff import Results
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS
+from gossipbook.book.repeats import HASH_BITS, HASH_MASK
 from gossipbook.encoding import Encodable
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
@@ -55,12 +56,13 @@ class OwnExcerpt(NamedTuple):
 
 class Account(NamedTuple):
     """A log whose commands are in a segment, or whose orders they change. The first log of its key
-    then has an account too, with all that the key has traded.
+    then has an account too, with the highest client id of the key and all that it has traded.
     """
 
     author: LogId
     last_seq: int
     """The seq of its last command there, or -1."""
+    highest_client_id: int
     traded: AuthorTotals
 
 
@@ -96,6 +98,10 @@ class Segment:
     """The sorted key codes of the orders that have closed here, or rest afterwards."""
     fates: bytes
     closed_states: bytes
+    first_calls: bytes
+    """The hash of each call id with the code of its first command, as a ``_table``."""
+    originals: bytes
+    """The code of each repeated order with that of its original, as a ``_table``."""
     checksum: int = field(init=False)
     """Of all the fields above, from the moment at which they were made."""
     excerpt: Excerpt | None = None
@@ -113,7 +119,7 @@ class Segment:
     @property
     def _parts(self) -> tuple[bytes, ...]:
         packed = self.snapshot, self.commands, self.outcomes, self.results, self.totals
-        return *packed, self.fates, self.closed_states
+        return *packed, self.fates, self.closed_states, self.first_calls, self.originals
 
     def fields(self) -> list[Encodable]:
         """Return the fields for a summary."""
@@ -127,11 +133,12 @@ class Segment:
         fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[LogId]]
     ) -> "Segment":
         """Return the segment with these ``fields``. Raises EncodingError."""
-        if [*map(type, fields)] != [*[int] * 7, bytes, int, list, *[bytes] * 8]:
+        if [*map(type, fields)] != [*[int] * 7, bytes, int, list, *[bytes] * 10]:
             raise EncodingError("a segment of a summary is malformed")
         start, end, trade_count, is_timed, has_excerpt, checksum, *rest = fields
         hlc, author, seq, authors, *packed = rest
-        gaps, snapshot, commands, outcomes, results, totals, fates, closed_states = packed
+        gaps, snapshot, commands, outcomes, results, totals, fates, closed_states, *calls = packed
+        first_calls, originals = calls
         try:
             orders = array("Q", accumulate(array("Q", zlib.decompress(gaps))))
         except (zlib.error, ValueError, OverflowError) as error:
@@ -151,6 +158,8 @@ class Segment:
             orders=orders,
             fates=fates,
             closed_states=closed_states,
+            first_calls=first_calls,
+            originals=originals,
             excerpt=None if has_excerpt else _NO_EXCERPT,
         )
         if segment.checksum != checksum:
@@ -164,13 +173,25 @@ class Segment:
         return unpack_rows(self.commands, self.authors)
 
     def accounts(self) -> Iterator[Account]:
-        for author, (last_seq, *traded) in zip(self.authors, unpack(self.totals), strict=True):
-            yield Account(author, last_seq, tuple(traded))
+        for author, row in zip(self.authors, unpack(self.totals), strict=True):
+            last_seq, highest_client_id, *traded = row
+            yield Account(author, last_seq, highest_client_id, tuple(traded))
 
     def fate_of(self, key: Key) -> int | None:
         """Return what has become of an order; None unless it has closed here, or still rests."""
         at = _index_in(self.orders, self._code_of(key))
         return None if at is None else self.fates[at]
+
+    def first_call(self, author: PeerId, call_id: int) -> Key | None:
+        """Return the first command here with this author and call id, or None."""
+        codes = _values_of(self.first_calls, call_id & HASH_MASK)
+        keys = keys_of(codes, self.authors) if codes else ()
+        return next((key for key in keys if key[0] == author), None)
+
+    def original_of(self, key: Key) -> Key | None:
+        """Return the original of an order that was rejected here as a repeat, or None."""
+        codes = _values_of(self.originals, self._code_of(key)) if self.originals else ()
+        return keys_of(codes, self.authors)[0] if codes else None
 
     def _code_of(self, key: Key) -> int:
         """Return the code of a key; -1 if the table lacks its log."""
@@ -218,7 +239,8 @@ def pack_segment(
     results = engine.export()
     traded: Mapping[Any, AuthorTotals] = engine.all_totals()
     command_keys = [*map(itemgetter(1), rows)]
-    authors = tuple(logs_in([*command_keys, *results.keys]))
+    firsts, originals = engine.calls.firsts, engine.calls.originals
+    authors = tuple(logs_in([*command_keys, *results.keys, *originals.values()]))
     numbers = {author: number for number, author in enumerate(authors)}
     last_seqs = _last_seqs(command_keys)
     states = _states_by_code(engine, results.closed, numbers)
@@ -226,6 +248,11 @@ def pack_segment(
     closed_states = [*map(states.__getitem__, orders)]
     record_keys = key_codes(results.keys, numbers)
     trade_count = sum(map((0).__lt__, results.codes))
+    highest: dict[Any, int] = {author: call_id >> HASH_BITS for author, call_id in sorted(firsts)}
+    accounts = [
+        [last_seqs.get(log, -1), highest.get(log, 0), *traded.get(log, NOTHING)] for log in authors
+    ]
+    hashes = [call_id & HASH_MASK for _, call_id in firsts]
     end = engine.totals.commands
     return Segment(
         start=end - len(rows),
@@ -238,11 +265,26 @@ def pack_segment(
         commands=same.commands if same and same.authors == authors else pack_rows(rows, numbers),
         outcomes=pack(results.outcomes),
         results=pack([results.record_counts, record_keys, results.codes, results.lots]),
-        totals=pack([[last_seqs.get(key, -1), *traded.get(key, NOTHING)] for key in authors]),
+        totals=pack(accounts),
         orders=array("Q", orders),
         fates=bytes([RESTING if state is None else state & 1 for state in closed_states]),
         closed_states=pack(closed_states),
+        first_calls=_table(hashes, key_codes(firsts.values(), numbers)),
+        originals=_table(key_codes(originals, numbers), key_codes(originals.values(), numbers)),
     )
+
+
+def _table(keys: Sequence[int], values: Sequence[int]) -> bytes:
+    """Pack pairs of 64-bit integers for ``_values_of``: the sorted keys, and then their values."""
+    pairs = sorted(zip(keys, values, strict=True))
+    return bytes(array("Q", [*map(itemgetter(0), pairs), *map(itemgetter(1), pairs)]))
+
+
+def _values_of(table: bytes, key: int) -> Sequence[int]:
+    items = memoryview(table).cast("Q")
+    count = len(items) // 2
+    first = bisect_left(items, key, hi=count)
+    return items[count + first : count + bisect_right(items, key, lo=first, hi=count)]
 
 
 def _index_in(items: Sequence[Any], item: object) -> int | None:

@@ -12,10 +12,11 @@ from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.repeats import HASH_BITS
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
-from gossipbook.log_ids import LogId, key_of_log, located
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, is_first_log, key_of_log, located
 from gossipbook.replica.market import CorruptHistory, UnsealedPast
 from gossipbook.replica.packed.rows import Row, pack, play, unpack
 from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
@@ -50,6 +51,8 @@ class Segments:
         # Each log's visits, as length << 32 | segment number << 1 | has traded. Copies of this
         # object share the arrays, so none is ever changed.
         self._visits: dict[LogId, array[int]] = {}
+        self._highest_ids: dict[LogId, array[int]] = {}  # the highest client id up to each visit
+        self._keys_with_further_logs: frozenset[PeerId] = frozenset()  # a prefix keeps them all
 
     @property
     def last_key(self) -> MergeKey | None:
@@ -79,7 +82,13 @@ class Segments:
         a cancel may precede its target, if that is in another log.
         """
         end = self.all[count - 1].end if count else 0
-        return Past(self._outcomes, partial(self._closed_state, end), self.traded)
+        return Past(
+            outcomes=self._outcomes,
+            closed_state=partial(self._closed_state, end),
+            traded=self.traded,
+            first_call=partial(self._first_call, end),
+            original_of=partial(self._original_of, end),
+        )
 
     def size_after(self, engine: MatchingEngine) -> int:
         """Return the size for a segment that begins where this engine does."""
@@ -115,11 +124,16 @@ class Segments:
         self.snapshot, self.verified_count = snapshot, len(segments)
 
     def _index(self, segment: Segment) -> None:
-        for author, last_seq, traded in segment.accounts():
+        for author, last_seq, highest_id, traded in segment.accounts():
             length = max(last_seq + 1, self.length_of(author))
             visit = length << 32 | len(self.all) << 1 | (traded != NOTHING)
             self._visits[author] = self._visits.get(author, array("Q")) + array("Q", [visit])
+            earlier = self._highest_ids.get(author, array("Q"))
+            self._highest_ids[author] = earlier + array("Q", [max([highest_id, *earlier[-1:]])])
             self._add_traded(author, traded, 1)
+        further = [key_of_log(log) for log in segment.authors if not is_first_log(log)]
+        if not self._keys_with_further_logs.issuperset(further):
+            self._keys_with_further_logs = self._keys_with_further_logs.union(further)
         self.all.append(segment)
 
     def verify_next(self) -> Iterator[None]:
@@ -137,7 +151,7 @@ class Segments:
         yield
         results = engine.export()._replace(is_timed=segment.is_timed)
         is_same = results == segment.unpack_results() and engine.snapshot() == unpack(after)
-        traded = {author: totals for author, _, totals in segment.accounts() if totals != NOTHING}
+        traded = {author: totals for author, *_, totals in segment.accounts() if totals != NOTHING}
         if not is_same or traded != engine.all_totals():
             raise CorruptHistory(f"commands {segment.start} to {segment.end} had other results")
         engine.retire()
@@ -147,10 +161,12 @@ class Segments:
         """Return a copy with the first ``count`` segments. Yields the work of each step."""
         kept = copy(self)
         kept.all, kept.traded, kept._visits = self.all[:count], {**self.traded}, {**self._visits}
+        kept._highest_ids = {**self._highest_ids}
         for segment in reversed(self.all[count:]):
             kept.snapshot = segment.snapshot
-            for author, _, traded in segment.accounts():
+            for author, _, _, traded in segment.accounts():
                 kept._visits[author] = kept._visits[author][:-1]
+                kept._highest_ids[author] = kept._highest_ids[author][:-1]
                 kept._add_traded(author, traded, -1)
             yield len(segment.authors)
         kept.verified_count = min(count, self.verified_count)
@@ -197,6 +213,23 @@ class Segments:
     def _closed_state(self, end: int, key: Key) -> int | None:
         segment = self.with_closing(key)
         return None if segment is None or segment.end > end else segment.fate_of(key)
+
+    def _first_call(self, end: int, key: Key, call_id: int) -> Key | None:
+        """Client ids usually increase, so that no segment is searched."""
+        author, seq, _ = key
+        if seq < FIRST_FURTHER_NUMBER and author not in self._keys_with_further_logs:
+            return None
+        first = bisect_left(self._highest_ids.get(author, ()), call_id >> HASH_BITS)
+        for segment in map(self._segment_of, self._visits.get(author, ())[first:]):
+            if segment.end > end:
+                break
+            if found := segment.first_call(author, call_id):
+                return found
+        return None
+
+    def _original_of(self, end: int, key: Key) -> Key | None:
+        segment = self.with_command(key)
+        return None if segment is None or segment.end > end else segment.original_of(key)
 
     def _segment_of(self, visit: int) -> Segment:
         return self.all[(visit & 0xFFFF_FFFF) >> 1]
