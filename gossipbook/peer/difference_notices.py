@@ -149,7 +149,7 @@ class DifferenceNotices:
             return None
         if not any(map(self._claims_more, protocol.links)):
             return None
-        received_count = replica.entry_count - replica.head(protocol.own_id).length
+        received_count = replica.entry_count - replica.key_logs.entry_count(protocol.own_id)
         progress = received_count, replica.sealed.number, protocol.sync_progress
         return Difference(Kind.UNDELIVERED, UNDELIVERED, subject=progress)
 

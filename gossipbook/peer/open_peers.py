@@ -78,6 +78,8 @@ async def open_peers(
         keypairs[index] if index < len(keypairs) else _keypair(seed, transport.address)
         for index, transport in enumerate(transports)
     ]
+    for key in keys[len(keypairs) :]:
+        network._pens.put(key.peer_id)  # the key is new in this network, so it writes its first log
     if not keypairs and (warning := dependence_on_keys(genesis, keys)):
         log.warning("%s", warning)
     genesis = joined_by(genesis, keys, witnesses, stand_in=not keypairs)

@@ -2,7 +2,7 @@
 
 Such a start looks like that of a new network, whose first peer must be able to sign on its own. So
 the double-sign check does not apply. If there is a sign that the key is not new, the start gives
-other peers a moment to dial in and report its log, and warns if none does.
+other peers a moment to dial in and report its log, and with witnesses warns if none does.
 """
 
 from collections import deque
@@ -24,10 +24,12 @@ async def check_reused_key(driver: Driver, keypair: Keypair) -> None:
     """Wait and warn as needed, if a peer that has just started would sign a first entry at once."""
     protocol, key = driver.protocol, keypair.peer_id
     guard, network_id = protocol.own.guard, protocol.replica.genesis.network_id
-    if driver.endpoint is None or not guard.is_confirmed or protocol.replica.head(key).length:
+    has_entries = protocol.replica.key_logs.entry_count(key) > 0
+    if driver.endpoint is None or not guard.is_confirmed or has_entries:
         return
-    others = _running.copy()  # peers may run in other threads
-    is_held = any(key in other.logs for other in others if other.genesis.network_id == network_id)
+    # A copy, because peers may run in other threads.
+    others = [other for other in _running.copy() if other.genesis.network_id == network_id]
+    is_held = any(key in other.logs or other.key_logs.entry_count(key) for other in others)
     if is_held or keypair._is_from_file:
 
         def is_reported() -> bool:
@@ -38,7 +40,8 @@ async def check_reused_key(driver: Driver, keypair: Keypair) -> None:
             return
     elif (network_id, key) not in _signers:
         return
-    driver.log.key_may_fork()
+    if protocol.replica.has_witnesses:
+        driver.log.key_may_fork()
 
 
 @contextmanager

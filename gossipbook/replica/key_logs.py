@@ -48,7 +48,7 @@ class _Key:
     """A key that has a further log."""
 
     lengths: dict[AuthorLog, int] = field(default_factory=dict)
-    """Its logs, in the order of their latest changes."""
+    """Its logs that have had entries, in the order in which their lengths have last changed."""
     entry_count: int = 0
     holding: dict[AuthorLog, None] = field(default_factory=dict)
     """The logs that may have unapplied entries."""
@@ -79,12 +79,13 @@ class KeyLogs:
             record = self._keys[key] = _Key()
             if key in self._logs:
                 self.on_change(self._logs[key])
-        record.entry_count += log.length - record.lengths.pop(log, 0)
-        record.lengths[log] = log.length
         if self._unapplied_bytes(log):
             record.holding[log] = None
-        if log is not record.begun_last:
-            self.unsearched[key] = None
+        if log.length != record.lengths.get(log, 0):
+            record.entry_count += log.length - record.lengths.pop(log, 0)
+            record.lengths[log] = log.length
+            if log is not record.begun_last:
+                self.unsearched[key] = None
 
     def of(self, key: PeerId) -> Iterator[AuthorLog]:
         """Yield the logs of a key, starting with the one that has changed last."""

@@ -1,4 +1,4 @@
-"""Idempotency: looks up a ``client_id`` in this peer's log, so that no retry is signed twice."""
+"""Idempotency: looks up a ``client_id`` in this key's logs, so that no retry is signed twice."""
 
 from collections.abc import Sequence
 from itertools import takewhile
@@ -6,17 +6,20 @@ from itertools import takewhile
 from gossipbook.book.payload import Cancellation, Instruction
 from gossipbook.errors import ClientIdTooOld
 from gossipbook.identity import PeerId
+from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.entry import Entry
+from gossipbook.log.merge import merge_key
+from gossipbook.log_ids import LogId, located, numbered
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.pruned_orders import PrunedOrders, expiry_matches
 from gossipbook.signing.round_cap import may_have_been_capped
 
 
 class OwnCalls:
-    """One author's ``submit`` calls, indexed by client id. The calls are read from the author's log
+    """One author's ``submit`` calls, indexed by client id. The calls are read from the author's logs
     and from the oldest retained checkpoint.
 
     Each lookup first indexes the entries that were appended since the previous lookup. The
@@ -27,41 +30,65 @@ class OwnCalls:
         self._replica = replica
         self._author = author
         self._since: Checkpoint | None = None
-        self._calls: dict[int, Call] = {}
+        self._calls: dict[LogId, dict[int, Call]] = {}  # those of each log in their order
         self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
         self._highest_pruned_id = 0
         self._highest_id = 0
-        self._indexed_length = 0
-        self._packed_length = 0
+        self._indexed_lengths: dict[LogId, int] = {}
 
-    def find(self, client_id: int) -> Call | None:
+    def find(self, client_id: int, commands: Sequence[Instruction] = ()) -> Call | None:
         """Return the ``submit`` call with this client id, or None if there was none.
+
+        Several logs may have used the id. The result is then the first call with these
+        ``commands``, since its repeats do not count. By default, those are the latest call's.
 
         Raise ``ClientIdTooOld`` if the id is in pruned history.
         """
         self._index_new_entries()
-        call = self._calls.get(client_id) or self._find_packed(client_id)
-        if call is None and client_id <= self._highest_pruned_id:
+        calls = self._find_all(client_id)
+        if not calls and client_id <= self._highest_pruned_id:
             raise ClientIdTooOld(
                 f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
                 f"was placed: only ids after {self._highest_pruned_id} are retained. Check your "
                 "trades and open orders, and give new calls a higher id"
             )
-        return call
+        if len(calls) < 2:
+            return calls[0] if calls else None
+        if self._replica.has_witnesses:
+            return calls[-1]
+        calls.sort(key=lambda call: merge_key(self._entries_of(call)[0]))
+        chosen = next((call for call in calls if self.is_same(call, commands)), calls[-1])
+        call_ids = self._call_ids(chosen)
+        return next(call for call in calls if self._call_ids(call) == call_ids)
 
-    def _find_packed(self, client_id: int) -> Call | None:
-        packer = self._replica.packer
-        seq = None if packer is None else next(packer.own_calls.numbers_of(client_id), None)
-        if seq is None:
-            return None
-        found = None
-        for entry in self._replica.logs[self._author].contents(seq, seq + 1):
-            self._replica.commands_in(entry)  # which decodes its client ids
-            found = {call.client_id: call for call in calls_in(entry)}[client_id]
-        return found
+    def _call_ids(self, call: Call) -> list[object]:
+        """Return what the engine compares to find a repeat. Cancels must be equal as they are."""
+        return [
+            command if isinstance(command, Cancellation) else command.call_id
+            for command in self.commands_of(call)
+        ]
+
+    def _find_all(self, client_id: int) -> list[Call]:
+        """Return the latest valid call with this client id in each log."""
+        if client_id > self.highest_id():
+            return []
+        found = {log: calls[client_id] for log, calls in self._calls.items() if client_id in calls}
+        if self._replica.packer is None:
+            return [call for call in found.values() if not self._is_void(call)]
+        for number in self._replica.packer.own_calls.numbers_of(client_id):
+            log, seq = located(self._author, number)
+            if log not in found:
+                for entry in self._replica.logs[log].contents(seq, seq + 1):
+                    self._replica.commands_in(entry)  # which decodes its client ids
+                    found[log] = {call.client_id: call for call in calls_in(entry)}[client_id]
+        return [call for call in found.values() if not self._is_void(call)]
+
+    def _is_void(self, call: Call) -> bool:
+        """Return whether a fork has voided a call, so that a retry must place it again."""
+        return not (self._replica.has_witnesses or self._entries_of(call))
 
     def highest_id(self) -> int:
-        """Return the highest client id in the author's log; 0 if there is none."""
+        """Return the highest client id in the author's logs; 0 if there is none."""
         self._index_new_entries()
         return max(self._highest_id, self._highest_pruned_id)
 
@@ -74,7 +101,7 @@ class OwnCalls:
         commands = [*map(self._replica.table.convert, commands)]
         if placed := self.commands_of(call):
             return self._matches_entry(call, commands, placed)
-        if call.seq >= self._replica.logs[self._author].first:
+        if self._entries_of(call):
             return True  # the entry arrived before the seal that lists its market's revision
         if self._pruned is None:
             self._pruned = PrunedOrders(self._replica, self._author)
@@ -83,8 +110,8 @@ class OwnCalls:
     def _matches_entry(
         self, call: Call, commands: Sequence[Instruction], placed: Sequence[Instruction]
     ) -> bool:
-        log = self._replica.logs[self._author]
-        (entry,) = log.between(call.seq, call.seq + 1)
+        (entry,) = self._entries_of(call)
+        log = self._replica.logs[entry.author]
         signed_ms = hlc_milliseconds(entry.hlc)
         # A re-signed entry was first signed before any entry of this network.
         continues = self._replica.genesis.continues is not None
@@ -94,7 +121,7 @@ class OwnCalls:
                 if command != original:
                     return False
                 continue
-            if command._replace(expires_ms=0) != original._replace(expires_ms=0):
+            if command._replace(expires_ms=0) != original._replace(expires_ms=0, call_id=0):
                 return False
             is_same_expiry = expiry_matches(
                 command.expires_ms,
@@ -110,43 +137,46 @@ class OwnCalls:
 
     def commands_of(self, call: Call) -> tuple[Instruction, ...]:
         """Return the commands of a ``submit`` call; empty if its entry has been pruned."""
-        log = self._replica.logs.get(self._author)
-        if not log:
-            return ()
         commands: dict[int, Instruction] = {}  # by their index in the entry
-        for entry in log.between(call.seq, call.seq + 1):
+        for entry in self._entries_of(call):
             for _, keyed in self._replica.commands_in(entry):
                 commands.update((index, command) for (_, _, index), command in keyed)
         indexes = range(call.first, call.first + call.length)
         return tuple([commands[index] for index in indexes]) if commands else ()
+
+    def _entries_of(self, call: Call) -> list[Entry]:
+        """Return the entry of a call, or none if that is pruned or void."""
+        author, seq = located(call.author, call.seq)
+        log = self._replica.logs.get(author)
+        return [] if log is None else log.between(seq, seq + 1)
 
     def _index_new_entries(self) -> None:
         replica = self._replica
         if self._since is not replica.checkpoints[0]:
             self._since = replica.checkpoints[0]
             known = [call for call in self._since.calls if call.author == self._author]
-            self._calls = {call.client_id: call for call in known}
-            self._highest_pruned_id = max(self._calls, default=0)
+            self._calls = {self._author: {call.client_id: call for call in known}}
+            self._highest_pruned_id = max(self._calls[self._author], default=0)
             self._pruned = None
-            self._indexed_length = 0
-        log = replica.logs.get(self._author)
-        if log is None:
-            return
-        if replica.packer is not None and replica.packer.is_old:
-            self._skip_packed(replica.packer.own_calls)
-        for entry in log.between(self._indexed_length, log.length):
-            replica.commands_in(entry)  # which decodes its client ids
-            for call in calls_in(entry):
-                self._calls.pop(call.client_id, None)  # so that they stay in the order of the log
-                self._calls[call.client_id] = call
-                self._highest_id = max(self._highest_id, call.client_id)
-        self._indexed_length = log.length
+            self._indexed_lengths = {}
+        if replica.packer is not None:
+            self._highest_id = max(self._highest_id, replica.packer.own_calls.highest_id)
+        for log in replica.key_logs.of(self._author):
+            if self._indexed_lengths.get(log.author) == log.length:
+                break  # and the others have not changed since
+            self._index(log)
 
-    def _skip_packed(self, packed: PackedCalls) -> None:
-        """Leave the calls in packed entries to the replica's index."""
-        if packed.length > self._packed_length:
-            self._packed_length = packed.length
-            for call in [*takewhile(lambda call: call.seq < packed.length, self._calls.values())]:
-                del self._calls[call.client_id]
-            self._indexed_length = max(self._indexed_length, packed.length)
-            self._highest_id = max(self._highest_id, packed.highest_id)
+    def _index(self, log: AuthorLog) -> None:
+        calls = self._calls.setdefault(log.author, {})
+        if log.packed_length:  # the replica's index has those calls
+            _, end = numbered(log.author, log.packed_length)
+            for call in [*takewhile(lambda call: call.seq < end, calls.values())]:
+                del calls[call.client_id]
+        first = max(self._indexed_lengths.get(log.author, 0), log.packed_length)
+        for entry in log.between(first, log.length):
+            self._replica.commands_in(entry)  # which decodes its client ids
+            for call in calls_in(entry):
+                calls.pop(call.client_id, None)  # so that they stay in the order of the log
+                calls[call.client_id] = call
+                self._highest_id = max(self._highest_id, call.client_id)
+        self._indexed_lengths[log.author] = log.length

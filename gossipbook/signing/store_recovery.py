@@ -93,11 +93,11 @@ class StoreRecovery(Component):
 
     def on_own_entries(self) -> None:
         """Begin anew, because the store has lacked entries of our log. More may follow."""
-        log = self._replica.logs.get(self._own_id)
+        log = next(self._replica.key_logs.of(self._own_id), None)
         if log is None or self._guard.is_key_shared:
             return
         proven_length = max(log.proven_length, self._mark.proven_length)
-        if proven_length > log.length:
+        if proven_length > log.length and self._replica.has_witnesses:
             self._was_lost = True  # whatever the start has assumed
             self._begin(RecoveryMark(Stage.FETCHING, proven_length=proven_length))
         elif self._was_lost:

@@ -31,6 +31,7 @@ from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, shown
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.randomness import SeededRandom
+from gossipbook.signing.pens import SimulatedPens
 from gossipbook.transport.handshake import PROCESS_BYTES, Hello, check_hello
 from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.link_model import (
@@ -101,6 +102,7 @@ class MemoryNetwork:
         self._undialable: set[Address] = set()
         self._named_count = 0
         self._opened_count = 0
+        self._pens = SimulatedPens()
         self._pipes: WeakSet[_Pipe] = WeakSet()
 
     def __repr__(self) -> str:
@@ -228,6 +230,7 @@ class MemoryEndpoint:
         self.address: Address = address
         self.admits = admits_members(genesis)
         self._network = network
+        self._pens = network._pens  # so that a simulated run leaves nothing on the real machine
         network._opened_count += 1
         self._process = network._opened_count.to_bytes(PROCESS_BYTES, "big")
         self._peer_id = keypair.peer_id
