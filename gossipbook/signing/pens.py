@@ -17,7 +17,7 @@ has only that log, and the double-sign check protects it (``head_check.py``).
 
 from typing import Protocol
 
-from gossipbook.identity import Keypair
+from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.frontier import Head
 from gossipbook.log_ids import (
@@ -51,10 +51,12 @@ class Pens(Protocol):
 
 
 class SimulatedPens:
-    """The pens of a simulated network, whose draws are repeatable."""
+    """The pens of a simulated network, whose draws are repeatable. It begins with those of the
+    first logs of these keys, which must be new to it.
+    """
 
-    def __init__(self) -> None:
-        self._names: set[bytes] = set()
+    def __init__(self, *new_keys: PeerId) -> None:
+        self._names: set[bytes] = {*new_keys}
         self._draw_count = 0
 
     def put(self, name: bytes) -> None:

@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple, get_args, get_origin, get_type_hints
 from campaigns.byzantine.forms import FORMS, Approval, Commands, Entry
 
 from gossipbook.identity import PeerId
+from gossipbook.log_ids import LogId
 from gossipbook.protocol.messages import NUMBERS
 
 SIGNED_ROOTS = (Entry, Commands, Approval)
@@ -50,7 +51,7 @@ def fields_of(hint, path, needs_witness=False):
 
 
 def _scalar_shape(hint):
-    if hint is PeerId:
+    if hint in (PeerId, LogId):
         return "key"
     shapes = {int: "number", int | None: "number", bool: "flag", bytes: "bytes"}
     return shapes.get(getattr(hint, "__supertype__", hint))
