@@ -71,7 +71,7 @@ def trade_columns(
     taker_expiries: Sequence[int]
     seq_xors = index_xors = taker_expiries = maker_expiries = zeros
     if {*map(type, placements)} == {Placement} and not has_close:
-        _, sides, limits, _, _, expiries = zip(*placements, strict=True)
+        _, sides, limits, _, _, expiries, _ = zip(*placements, strict=True)
         taker_expiries = expiries  # an order that trades when it is placed has not been replaced
     else:
         taker_keys, sides, limits = zip(*map(history.taker, positions), strict=True)
