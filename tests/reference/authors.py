@@ -10,6 +10,7 @@ from gossipbook.book.payload import BUY, SELL, Instruction, Placement, encode_pa
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Dependency, Entry, EntryId, sign_entry
+from gossipbook.log_ids import further_log
 
 START_MS = 1_767_225_600_000
 GENESIS = Genesis("test", [Market("AAA"), Market("BBB")], start=START_MS)
@@ -50,6 +51,7 @@ class TestAuthor:
     ) -> Entry:
         entry = sign_entry(
             self.keypair,
+            log=self.author,
             network_id=self.network_id,
             seq=len(self.entries),
             prev=self.entries[-1].id if self.entries else NO_ENTRY,
@@ -67,6 +69,12 @@ class TestAuthor:
         other.genesis, other.keypair, other.author = self.genesis, self.keypair, self.author
         other.network_id = self.network_id
         other.entries = self.entries[:length]
+        return other
+
+    def further(self, number: int, count: int = 0) -> "TestAuthor":
+        """Return the author of an empty further log of this key. Each number names another."""
+        other = self.branch(0)
+        other.author = further_log(self.keypair.peer_id, count=count, random=number.to_bytes(4))
         return other
 
 
