@@ -85,11 +85,20 @@ def test_two_correct_peers_converge_on_a_lossy_network_with_four_equivocators() 
 
 
 def test_submit_by_a_forked_author_raises_identity_forked() -> None:
-    cluster = cluster_of(4)
+    cluster = cluster_of(4, witnesses=1)
     cluster.equivocate(3)
     cluster.run_for(3)
     with pytest.raises(gb.IdentityForked, match="new one"):
         cluster.submit(3, limit())
+
+
+def test_forked_author_goes_on_in_another_log_without_witnesses() -> None:
+    cluster = cluster_of(4)
+    cluster.equivocate(3)
+    cluster.run_for(3)
+    receipt = cluster.submit(3, limit())
+    cluster.run_for(3)
+    assert cluster.peers[0].order(receipt.order_id) is not None
 
 
 def test_fork_proof_reaches_a_late_joiner() -> None:

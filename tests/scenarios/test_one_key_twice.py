@@ -15,7 +15,7 @@ import trio
 from support.repetition import repeated
 from support.scenario import limit
 from support.store_files import folder_in_memory
-from support.stored_peers import StoredPeers, stored_peers
+from support.stored_peers import StoredPeers, place_of, stored_peers
 from support.trio_peers import until
 from support.virtual_time import virtual_time
 
@@ -75,7 +75,7 @@ async def test_second_process_can_sign_once_the_first_has_stopped(
             await (peers.close if end == "close" else peers.crash)("alice")
         await until(lambda: second.can_submit, "it may sign", within_s=at_most_s)
         receipt = await second.submit(limit())
-        assert receipt.command_id.seq == 4, "after all that the first has signed"
+        assert place_of(receipt) == 4, "after all that the first has signed"
         assert peers.proofs() == []
 
 
@@ -92,7 +92,7 @@ async def test_restarted_process_is_not_mistaken_for_a_duplicate(
         peers.network.heal()
         started_s = trio.current_time()
         alice = await peers.open("alice")
-        assert (await alice.submit(limit())).command_id.seq == 3
+        assert place_of(await alice.submit(limit())) == 3
         assert trio.current_time() - started_s < (4.5 if silently else 0.5)
 
 
@@ -209,4 +209,4 @@ async def test_second_of_three_processes_takes_over_and_then_the_third(tmp_path:
             await third.submit(limit())
         await peers.close("alice 2")
         await until(lambda: third.can_submit, "the third may sign", within_s=1.5)
-        assert (await third.submit(limit())).command_id.seq == 5
+        assert place_of(await third.submit(limit())) == 5

@@ -5,7 +5,6 @@ import shutil
 import pytest
 import trio
 from support.laptops import GENESIS, ask, bid, bids_at, log_count, open_laptops
-from support.trio_peers import keypair
 from support.virtual_time import virtual_hours
 
 import gossipbook as gb
@@ -13,6 +12,11 @@ from gossipbook.signing import head_check, pens
 from gossipbook.storage.backup import back_up
 
 pytestmark = [virtual_hours, pytest.mark.long]
+
+
+def keypair(number):
+    """Return a key of which nobody knows whether it has signed before."""
+    return gb.Keypair.from_seed(bytes([number]) * 32)
 
 
 async def visit(laptops, name, price, *contacts):

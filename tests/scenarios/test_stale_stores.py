@@ -2,7 +2,8 @@
 
 Real peers with on-disk stores run on a memory network in virtual time. Two guarantees are tested:
 lost entries of other authors are refetched and persisted again; and a peer whose own log may be
-longer than its stored copy signs nothing until another peer has confirmed its head.
+longer than its stored copy signs nothing until another peer has confirmed its head. Without
+witnesses that wait has an end, and nothing forks (``test_several_logs.py``).
 """
 
 from __future__ import annotations
@@ -18,11 +19,20 @@ import trio
 from support.repetition import repeated
 from support.scenario import limit
 from support.store_files import PAGE_BYTES, folder_in_memory, overwrite, root_page, tamper
-from support.stored_peers import StoredPeers, back_up, delete, restore_backup, stored_peers
+from support.stored_peers import (
+    ONE_LOG_EACH,
+    StoredPeers,
+    back_up,
+    delete,
+    place_of,
+    restore_backup,
+    stored_peers,
+)
 from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.log_ids import located
 from gossipbook.randomness import SeededRandom
 
 pytestmark = virtual_time
@@ -120,7 +130,7 @@ async def test_corrupt_logs_of_others_are_refetched_and_persisted(
         assert peers.length("bob", at="alice") < 5
         await peers.converge()
         assert peers.length("bob", at="alice") == 5
-        assert (await alice.submit(limit())).command_id.seq == 5
+        assert place_of(await alice.submit(limit())) == 5
         await peers.converge()
         assert peers.proofs() == []
         await peers.close("alice")
@@ -130,7 +140,7 @@ async def test_corrupt_logs_of_others_are_refetched_and_persisted(
 
 
 async def test_corrupt_fork_proof_is_refetched(tmp_path: Path) -> None:
-    async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", "carol", genesis=ONE_LOG_EACH) as peers:
         await fork(peers, "carol")
         await peers.crash("carol 2")
         store = await peers.close("alice")
@@ -174,20 +184,20 @@ async def test_corrupt_peer_address_is_relearned(tmp_path: Path) -> None:
 async def test_corrupt_own_log_is_recovered_from_peers_before_signing(
     tmp_path: Path, damage: Corruption, alone: bool
 ) -> None:
-    async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", "carol", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", "bob", turns=5)
         await peers.converge()
         damage(await peers.close("alice"), peers.id("alice"))
         alice = await peers.open("alice", alone=alone)
         receipt = await alice.submit(limit())
-        assert receipt.command_id.seq == 5
+        assert place_of(receipt) == 5
         await peers.converge()
         assert peers.proofs() == []
         store = await peers.close("alice")
         assert rows(store, "entries") == 11
         alice = await peers.open("alice", contacts=[], alone=True)
         assert alice.damage == ()
-        assert (await alice.submit(limit())).command_id.seq == 6
+        assert place_of(await alice.submit(limit())) == 6
 
 
 @pytest.mark.parametrize("damage", OWN_CORRUPTIONS)
@@ -195,7 +205,7 @@ async def test_peer_with_corrupt_own_log_signs_nothing_without_peers(
     tmp_path: Path, damage: Corruption
 ) -> None:
     """This holds even with ``alone``, and after another restart."""
-    async with stored_peers(tmp_path, "alice", "bob") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", "bob", turns=5)
         await peers.converge()
         await peers.close("bob")
@@ -216,7 +226,7 @@ async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path
     """Bob was partitioned, so he can return only a prefix of the peer's own log, shorter than the
     length that its store records.
     """
-    async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", "carol", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", turns=2)
         await peers.converge()
         peers.network.partition(["bob"])
@@ -238,7 +248,7 @@ async def test_partially_recovered_own_log_does_not_allow_signing(tmp_path: Path
         with pytest.raises(gb.OwnHeadUnconfirmed, match="is corrupt"):
             await alice.submit(limit())
         await peers.open("carol")
-        assert (await alice.submit(limit())).command_id.seq == 5
+        assert place_of(await alice.submit(limit())) == 5
         await peers.converge()
         assert peers.proofs() == []
 
@@ -253,7 +263,7 @@ async def test_corruption_outside_own_log_does_not_prevent_signing_without_peers
         overwrite(store, root_page(store, "sqlite_autoindex_proofs_1"), bytes(PAGE_BYTES))
         alice = await peers.open("alice", contacts=[], alone=True)
         assert alice.damage
-        assert (await alice.submit(limit())).command_id.seq == 3
+        assert place_of(await alice.submit(limit())) == 3
 
 
 # ------------------------------------------------------------------ old stores
@@ -276,7 +286,7 @@ async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
         restore_backup(backup, await peers.crash("alice"))
         alice = await peers.open("alice")
         assert alice.damage == () and peers.length("alice", at="alice") == 3, "it looks intact"
-        assert (await alice.submit(limit())).command_id.seq == 8
+        assert place_of(await alice.submit(limit())) == 8
         await peers.converge()
         assert peers.proofs() == []
 
@@ -284,7 +294,7 @@ async def test_peer_restored_from_old_backup_recovers_its_log_before_signing(
 async def test_restored_peer_waits_for_its_known_peers_before_signing(
     tmp_path: Path,
 ) -> None:
-    async with stored_peers(tmp_path, "alice", "bob") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", "bob", turns=2)
         await peers.converge()
         backup = back_up(peers.store("alice"))
@@ -300,7 +310,7 @@ async def test_restored_peer_waits_for_its_known_peers_before_signing(
         assert alice.entry_count == 4, "reads still work"
         await peers.open("bob", contacts=[])  # alice has stored bob's address
         await until(lambda: alice.peers() != [], "alice has found bob")
-        assert (await alice.submit(limit())).command_id.seq == 4
+        assert place_of(await alice.submit(limit())) == 4
         await peers.converge()
         assert peers.proofs() == []
 
@@ -315,7 +325,7 @@ async def test_peer_with_deleted_store_recovers_its_log_before_signing(
         delete(await peers.close("alice"))
         alice = await peers.open("alice")
         assert (alice.damage, alice.entry_count) == ((), 0)
-        assert (await alice.submit(limit())).command_id.seq == 40
+        assert place_of(await alice.submit(limit())) == 40
         await peers.converge()
         assert alice.entry_count == 40 * len(names) + 1
         assert peers.proofs() == []
@@ -345,7 +355,7 @@ async def test_wiped_peer_recovers_its_log_even_if_it_finds_peers_late(
             alice.join(str(peers.running["bob"].address))
             if asked == "after":
                 nursery.start_soon(submit)
-        assert receipts[0].command_id.seq == 4
+        assert place_of(receipts[0]) == 4
         await peers.converge()
         assert peers.proofs() == []
 
@@ -358,7 +368,7 @@ async def test_calling_join_triggers_the_double_sign_check(tmp_path: Path) -> No
         delete(await peers.close("alice"))
         alice = await peers.open("alice", contacts=[])
         alice.join(str(peers.running["bob"].address))
-        assert (await alice.submit(limit())).command_id.seq == 4
+        assert place_of(await alice.submit(limit())) == 4
         await peers.converge()
         assert peers.proofs() == []
 
@@ -374,7 +384,7 @@ async def test_recovered_own_log_is_fully_persisted(tmp_path: Path) -> None:
         await peers.close("bob")
         alice = await peers.open("alice", contacts=[], alone=True)
         assert alice.entry_count == 20
-        assert (await alice.submit(limit())).command_id.seq == 10
+        assert place_of(await alice.submit(limit())) == 10
 
 
 # ------------------------------------------------------------------ duplicated stores
@@ -398,7 +408,7 @@ async def fork(peers: StoredPeers, name: str) -> None:
 
 
 async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Path) -> None:
-    async with stored_peers(tmp_path, "alice", "bob", "carol") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", "carol", genesis=ONE_LOG_EACH) as peers:
         await fork(peers, "carol")
         for proof in peers.proofs():
             assert (proof.author, proof.seq) == (peers.id("carol"), 2)
@@ -416,7 +426,7 @@ async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Pat
 
 async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path: Path) -> None:
     """The peer is still writing its new entry to a slow disk when its earlier entries arrive."""
-    async with stored_peers(tmp_path, "alice", "bob") as peers:
+    async with stored_peers(tmp_path, "alice", "bob", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", "bob", turns=3)
         await peers.converge()
         backup = back_up(peers.store("alice"))
@@ -491,6 +501,7 @@ async def test_random_store_faults_cause_no_fork_and_lose_no_entry(
         assert len(entries) == len(receipts), "a seq was used twice"
         for peer in peers.running.values():
             logs = peer.running.replica.logs
-            for (author, seq), entry_id in entries.items():
-                assert logs[author].id_at(seq) == entry_id
+            for (author, number), entry_id in entries.items():
+                log, seq = located(author, number)
+                assert logs[log].id_at(seq) == entry_id
     assert sum(tally.values()) - tally["nothing"] >= 3

@@ -9,6 +9,7 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote, pack_votes
+from gossipbook.log_ids import count_before
 from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.checkers import check_no_false_forks
 
@@ -33,8 +34,8 @@ def test_log_resumes_without_gap_or_fork_after_power_loss(seed: int) -> None:
         cluster.submit(2, limit())
     assert lost and cluster.counters.unpersisted_entries_lost >= lost
     cluster.run_until_converged(20)
-    log = cluster.peers[0].replica.logs[cluster.peers[2].peer_id]
-    assert log.length == 3 + 5 * 2 + (5 - lost), "what was lost left no gap and no fork"
+    entry_count = cluster.peers[0].replica.key_logs.entry_count(cluster.peers[2].peer_id)
+    assert entry_count == 3 + 5 * 2 + (5 - lost), "what was lost left no gap and no fork"
     judge(cluster)
 
 
@@ -52,7 +53,7 @@ def test_peer_with_stale_or_lost_store_confirms_its_log_head_before_signing(stor
     cluster.run_for(3)
     assert cluster.peers[3].replica.head(own).length == 10, "its own log was recovered"
     receipt = cluster.submit(3, limit())
-    assert receipt.command_id.seq == 10
+    assert count_before(receipt.command_id.seq) == 10
     cluster.run_until_converged(10)
     judge(cluster)
     for peer in cluster.peers:
@@ -89,11 +90,11 @@ def test_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int
     assert pending.error is None
     cluster.run_for(3)
     assert [proof for peer in cluster.peers for proof in peer.proofs()] == []
-    assert cluster.peers[0].replica.head(own).length == length + 1
+    assert cluster.peers[0].replica.key_logs.entry_count(own) == length + 1
 
 
 def test_peer_restarted_in_a_partition_signs_nothing_until_a_peer_replies() -> None:
-    cluster = cluster_of(3)
+    cluster = cluster_of(3, witnesses=1)
     trade(cluster, 12, at=[0, 1, 2])
     cluster.crash(2)
     cluster.partition({2})
@@ -116,7 +117,7 @@ def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> Non
     cluster.crash(0)
     cluster.restart(0)
     cluster.run_for(6)  # the others must detect that the previous process is dead
-    assert cluster.submit(0, limit()).command_id.seq == 4
+    assert count_before(cluster.submit(0, limit()).command_id.seq) == 4
     cluster.run_until_converged(10)
     judge(cluster)
 

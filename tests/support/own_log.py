@@ -8,7 +8,10 @@ from gossipbook.replica.replica import Replica
 from gossipbook.signing.clock_check import ClockCheck
 from gossipbook.signing.guard import KeyState, SigningGuard
 from gossipbook.signing.own_log import InFlight, OwnLog
+from gossipbook.signing.pens import SimulatedPens, Writer
 
+WITNESSED = GENESIS.changed(witnesses=[TestAuthor(9).author])
+"""A network in which each key has one log."""
 NOW = Instant(1_000_000, START_MS * 1_000 + 5_000_000)
 NOW_MS = START_MS + 5_000
 
@@ -16,16 +19,24 @@ NOW_MS = START_MS + 5_000
 class Harness:
     """A peer's own log with its replica, clock and signing guard, but no network."""
 
-    def __init__(self, *, confirmed: bool = True) -> None:
-        self.author = TestAuthor(1)
-        self.replica = Replica(GENESIS)
+    def __init__(self, *, confirmed: bool = True, genesis=GENESIS) -> None:
+        self.author = TestAuthor(1, genesis)
+        self.replica = Replica(genesis, owner=self.author.author)
         self.clock = NetworkClock()
         self.clock.update([0])
         standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
         guard = SigningGuard(self.author.author, self.replica, standing)
         clock_check = ClockCheck(self.author.author, self.replica, self.clock, lambda: False)
+        self.pens = SimulatedPens(self.author.author)
+        writer = Writer(self.author.keypair, self.replica, self.pens)
         self.own = OwnLog(
-            self.author.keypair, self.replica, clock_check, GossipConfig(), guard, lambda _: None
+            self.author.keypair,
+            self.replica,
+            clock_check,
+            GossipConfig(),
+            guard,
+            lambda _: None,
+            writer,
         )
 
     def take(self, now: Instant = NOW) -> InFlight:

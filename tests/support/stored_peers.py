@@ -17,9 +17,17 @@ from support.scenario import GENESIS, limit
 from support.trio_peers import PeerTasks, keypair
 
 import gossipbook as gb
+from gossipbook.log_ids import count_before
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 
 CONVERGENCE_TIMEOUT_S = 60
+ONE_LOG_EACH = GENESIS.changed(witnesses=[keypair(99).peer_id])
+"""A network in which only the double-sign check prevents a fork. Its witness is away."""
+
+
+def place_of(receipt: gb.Receipt) -> int:
+    """Return how many entries of its key the signer knew, in whichever log it has signed."""
+    return count_before(receipt.command_id.seq)
 
 
 class SlowStore(gb.SqliteStore):
@@ -45,16 +53,19 @@ class SlowStore(gb.SqliteStore):
 class StoredPeers(PeerTasks):
     """Peers by name, which is also the address. "alice 2" has alice's key, but its own store."""
 
-    def __init__(self, folder: Path, nursery: trio.Nursery, *, seed: int = 0) -> None:
+    def __init__(
+        self, folder: Path, nursery: trio.Nursery, *, seed: int = 0, genesis: gb.Genesis = GENESIS
+    ) -> None:
         super().__init__(nursery)
         self.network = gb.MemoryNetwork(seed=seed, link=gb.Link(latency=(0.005, 0.02)))
         self._folder = folder
-        self._numbers: dict[str, int] = {}
+        self._genesis = genesis
+        self._keys: dict[str, gb.Keypair] = {}
         self._seed = seed * 1_000
 
     def key(self, name: str) -> gb.Keypair:
         owner = name.split()[0]
-        return keypair(self._numbers.setdefault(owner, len(self._numbers) + 1))
+        return self._keys.setdefault(owner, keypair(len(self._keys) + 1))
 
     def id(self, name: str) -> gb.PeerId:
         return self.key(name).peer_id
@@ -76,7 +87,7 @@ class StoredPeers(PeerTasks):
         return await self.begin(
             name,
             gb.open_peer(
-                GENESIS,
+                self._genesis,
                 self.key(name),
                 transport=self.network.transport(name),
                 bootstrap=others,
@@ -111,8 +122,8 @@ class StoredPeers(PeerTasks):
         await trio.sleep(0.2)
 
     def length(self, of: str, *, at: str) -> int:
-        """Return the length of the log of peer ``of``, as replicated at peer ``at``."""
-        return self.running[at].running.replica.head(self.id(of)).length
+        """Return the number of entries of peer ``of`` that peer ``at`` holds."""
+        return self.running[at].running.replica.key_logs.entry_count(self.id(of))
 
     def proofs(self) -> list[gb.ForkProof]:
         """Return the fork proofs of all running peers."""
@@ -120,10 +131,12 @@ class StoredPeers(PeerTasks):
 
 
 @asynccontextmanager
-async def stored_peers(folder: Path, *names: str, seed: int = 0) -> AsyncIterator[StoredPeers]:
+async def stored_peers(
+    folder: Path, *names: str, seed: int = 0, genesis: gb.Genesis = GENESIS
+) -> AsyncIterator[StoredPeers]:
     """Start these peers, each bootstrapping from the earlier ones, and close all on exit."""
     async with trio.open_nursery() as nursery:
-        peers = StoredPeers(folder, nursery, seed=seed)
+        peers = StoredPeers(folder, nursery, seed=seed, genesis=genesis)
         for name in names:
             await peers.open(name, alone=True)
         yield peers

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -21,8 +22,15 @@ POLL_S = 0.01
 
 
 def keypair(number: int) -> gb.Keypair:
-    """Return a deterministic keypair for this number."""
-    return gb.Keypair.from_seed(bytes([number]) * 32)
+    """Return a deterministic keypair for this number. Like one that has just been generated, it
+    may begin its first log, so that a test can name its entries.
+    """
+    return as_generated(gb.Keypair.from_seed(bytes([number]) * 32))
+
+
+def as_generated(key: gb.Keypair) -> gb.Keypair:
+    key._pen.add(os.getpid())
+    return key
 
 
 async def until(condition: Callable[[], bool], what: str, *, within_s: float = 30) -> None:

@@ -163,6 +163,7 @@ KEYS = {
     "Finality": "seal complete stalled present needed witnesses",
     "FinalityResumed": "type",
     "FinalityStalled": "type present needed witnesses cause round_trip_s",
+    "LogsOverlap": "type author time",
     "FloodDetected": "type peer_id throttled",
     "ForkProven": "type proof",
     "Funds": "quantity cash",

@@ -17,7 +17,8 @@ class Disk:
     """A write queue, whose writes the test completes."""
 
     def __init__(self):
-        self.owner, self.replica = TestAuthor(1), Replica(GENESIS)
+        self.owner = TestAuthor(1)
+        self.replica = Replica(GENESIS, owner=self.owner.author)
         self._outbox = Outbox(encode_message)
         self.queue = WriteQueue(
             Context(

@@ -42,6 +42,7 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
 from gossipbook.log.verification import Verifier
+from gossipbook.log_ids import count_before, numbered
 from gossipbook.protocol.messages import (
     AllHeads,
     Compare,
@@ -340,8 +341,9 @@ def test_valid_fork_proof_is_applied_even_if_invalid_one_follows() -> None:
     outputs = peer.receive(1, ForkProofs((good.encode(), bad.encode())))
     assert dropped(outputs) == [1]
     assert peer.protocol.replica.head(key(1).peer_id).forked_at == 0
-    assert peer.protocol.own.guard.is_forked
-    assert not outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
+    *_, persist = outputs_of(peer.handle(Submit(1, (buy(5),))), Persist)
+    (entry,) = persist.write.entries
+    assert entry.key == key(1).peer_id != entry.author, "the key goes on in another log"
 
 
 def test_our_log_stays_unconfirmed_while_a_peer_claims_it_is_longer() -> None:
@@ -360,7 +362,8 @@ def test_our_log_stays_unconfirmed_while_a_peer_claims_it_is_longer() -> None:
     assert not outputs_of(peer.wait(100_000), Persist)
     outputs = deliver(peer, 2, News((encode_run(entries),), reply=True))
     written = [persist for persist in outputs_of(outputs, Persist) if isinstance(persist, Persist)]
-    assert written and written[-1].write.entries[-1].seq == 30
+    (entry,) = written[-1].write.entries
+    assert count_before(numbered(entry.author, entry.seq)[1]) == 30
 
 
 def test_fetched_authors_do_not_count_towards_the_unknown_author_limit() -> None:

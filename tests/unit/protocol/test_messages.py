@@ -100,7 +100,7 @@ def test_message_without_known_kind_is_rejected(item: object) -> None:
         [0, 4, b""],  # unknown flag
         [0, 0, b"x" * 79],
         [0, 0, ALICE_HEAD.pack(), 5],  # a run that is not bytes
-        [1, b"a" * 32 + (1 << 62).to_bytes(8) + (1).to_bytes(4)],  # starts at seq 2^62
+        [1, b"a" * 32 + (1 << 63).to_bytes(8) + (1).to_bytes(4)],  # beyond the number of any entry
         [1, b"a" * 32 + (0).to_bytes(8) + (0).to_bytes(4)],  # an empty range
         [2, A, 1, 0, 0, 0, 0, ((1).to_bytes(8) + A + B) * 65],  # too many cuts
         [3, b"", b"", 0],  # parts without bits
@@ -117,7 +117,8 @@ def test_message_without_known_kind_is_rejected(item: object) -> None:
         [10, A, b"x" * 129],
         [10, *[A, b"x"] * 65],
         [10, A],
-        [12, ALICE_HEAD.pack() * 2],
+        [12, ALICE_HEAD.pack() * 34],
+        [12, ALICE_HEAD.pack(), 0],  # a count of 0 is omitted
         [12, b""],
         [13, b""],  # no vote
         [13, VOTE[:-1]],

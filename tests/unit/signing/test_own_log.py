@@ -1,7 +1,7 @@
 """``OwnLog``: batching submissions into entries, once the guard permits signing."""
 
 from reference.authors import buy
-from support.own_log import NOW, NOW_MS, Harness
+from support.own_log import NOW, NOW_MS, WITNESSED, Harness
 
 from gossipbook.book.payload import MAX_COMMANDS, decode_payload
 from gossipbook.errors import IdentityForked, OwnHeadUnconfirmed, WriteRolledBack
@@ -95,15 +95,15 @@ def test_submission_can_be_withdrawn_until_its_batch_is_signed() -> None:
 
 
 def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
-    harness = Harness()
-    harness.own.guard.on_own_entries()
+    harness = Harness(genesis=WITNESSED)
+    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
     assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
-    harness.own.guard.on_own_entries()
+    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
     assert not harness.own.guard.is_forked, "the write may still be rolled back"
     harness.own.on_persisted()
-    harness.own.guard.on_own_entries()
+    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
     assert not harness.own.guard.is_forked, "no fork is proven, so the key is usable"
     for _ in range(2):
         error = harness.own.guard.obstacle([])
@@ -112,6 +112,32 @@ def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
         batch, ((_, error),) = harness.own.take_batch(NOW)
         assert batch is None and type(error) is OwnHeadUnconfirmed
         harness.own.guard.confirm()  # no link can rule out that the other process still runs
+
+
+def test_no_pen_is_left_while_a_write_is_in_flight_or_undecided() -> None:
+    harness = Harness()
+    harness.own.submit(Submit(1, (buy(1),)), 0)
+    first = harness.take().entry
+    harness.commit()
+    harness.own.submit(Submit(2, (buy(1),)), 0)
+    second = harness.take().entry
+    harness.own.undecided("no answer")
+    harness.own.leave_pen()
+    assert not harness.pens.take(first.id) and not harness.pens.take(second.id)
+    harness.own.failed("it was not there")
+    harness.own.leave_pen()
+    assert harness.pens.take(first.id)
+
+
+def test_log_that_a_clone_has_extended_is_not_continued() -> None:
+    harness = Harness()
+    harness.own.submit(Submit(1, (buy(1),)), 0)
+    harness.author.entries = [harness.take().entry]
+    harness.commit()
+    harness.replica.add([harness.author.write()], local_ms=NOW_MS)
+    harness.own.submit(Submit(2, (buy(1),)), 0)
+    entry = harness.take().entry
+    assert (entry.key, entry.seq, len(entry.author)) == (harness.author.author, 0, 38)
 
 
 def test_every_submission_is_refused_once_own_log_is_forked() -> None:

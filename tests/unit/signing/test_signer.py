@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
-from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
+from reference.authors import START_MS, TestAuthor, at, buy
+from support.own_log import WITNESSED as GENESIS
 
 from gossipbook.errors import (
     GossipbookError,
@@ -44,13 +45,13 @@ from gossipbook.protocol.messages import News, encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.signing.first_state import Start
 
-OWN = TestAuthor(1)
-OTHER_PEER = (TestAuthor(2).author, Address(b"somebody:7000"))
+OWN = TestAuthor(1, GENESIS)
+OTHER_PEER = (TestAuthor(2, GENESIS).author, Address(b"somebody:7000"))
 CONFIRM_US = 5_000_000
 
 
 def own_log(length: int) -> list[Entry]:
-    author = TestAuthor(1)
+    author = TestAuthor(1, GENESIS)
     return [author.write(hlc=at(step)) for step in range(length)]
 
 
@@ -182,7 +183,7 @@ def test_remedy_in_unconfirmed_head_error_depends_on_stored_state(
 
 def test_stored_proof_of_own_fork_fails_submit_with_identity_forked() -> None:
     log = own_log(3)
-    other = TestAuthor(1)
+    other = TestAuthor(1, GENESIS)
     other.entries = log[:2]
     branch = other.write(hlc=at(99))
     proof = prove_fork(GENESIS.network_id, signed_header(log[2]), signed_header(branch))
@@ -224,7 +225,7 @@ def test_signing_resumes_once_a_write_with_unknown_outcome_succeeds() -> None:
 
 def signed_elsewhere(length: int, more: int) -> list[Entry]:
     """Return ``more`` entries that another process signs with our key from seq ``length`` on."""
-    author = TestAuthor(1)
+    author = TestAuthor(1, GENESIS)
     author.entries = own_log(length)
     return [author.write(hlc=at(500 + step)) for step in range(more)]
 
@@ -277,10 +278,10 @@ def test_proof_of_another_authors_fork_is_persisted() -> None:
     peer = Peer(StoredState())
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
     for step in (1, 2):
-        peer.receive(TestAuthor(9).write(hlc=at(step)))
+        peer.receive(TestAuthor(9, GENESIS).write(hlc=at(step)))
     outputs = peer.wait(GossipConfig().persist_us)
     (proof,) = [
         proof for output in outputs if isinstance(output, Persist) for proof in output.write.proofs
     ]
-    assert (proof.author, proof.seq) == (TestAuthor(9).author, 0)
+    assert (proof.author, proof.seq) == (TestAuthor(9, GENESIS).author, 0)
     peer.check_disk()

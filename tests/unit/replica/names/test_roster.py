@@ -33,7 +33,7 @@ def state(roster, authors, *statements, membership=FOUR, kind=KIND_APPROVAL):
         for start in range(0, len(statements), STATEMENTS_PER_ENTRY)
     ]
     entries = [
-        SimpleNamespace(author=author, kind=kind, payload=payload)
+        SimpleNamespace(author=author, key=author, kind=kind, payload=payload)
         for author in authors
         for payload in payloads
     ]
