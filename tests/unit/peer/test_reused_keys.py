@@ -44,21 +44,25 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
         (True, {}, 2, True),
         (True, {"alone": True}, 0, False),
         (True, {"transport": None}, 0, False),
-        (True, {"store": gb.MemoryStore()}, 0, False),
+        (True, {"store": gb.MemoryStore}, 0, False),
     ],
 )
-async def test_unanswered_start_warns_even_without_logging(
-    is_loaded, options, wait_s, warns, tmp_path, monkeypatch, capsys
+@pytest.mark.parametrize("witness_count", [0, 1])
+async def test_unanswered_start_with_witnesses_warns_even_without_logging(
+    witness_count, is_loaded, options, wait_s, warns, tmp_path, monkeypatch, capsys
 ):
     monkeypatch.setattr(logging.root, "handlers", [])
     monkeypatch.setattr(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()])
     key = gb.Keypair.load_or_create(tmp_path / "key")
+    genesis = GENESIS.changed(witnesses=[keypair(2).peer_id] * witness_count)
     options = {"transport": gb.MemoryNetwork().transport(), **options}
-    async with gb.open_peer(GENESIS, key, **options) as peer:
+    if "store" in options:
+        options["store"] = options["store"]()
+    async with gb.open_peer(genesis, key, **options) as peer:
         await peer.submit(limit())
     assert "rejoin=True" not in capsys.readouterr().err
     key, start_s = gb.Keypair.load(tmp_path / "key") if is_loaded else key, trio.current_time()
-    async with gb.open_peer(GENESIS, key, **options) as peer:
+    async with gb.open_peer(genesis, key, **options) as peer:
         assert trio.current_time() - start_s == pytest.approx(wait_s)
-        assert ("rejoin=True" in capsys.readouterr().err) == warns
+        assert ("rejoin=True" in capsys.readouterr().err) == (warns and witness_count > 0)
         assert peer.can_submit
