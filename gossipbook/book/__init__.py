@@ -7,7 +7,7 @@ Modules, in reading order::
 
     inputs                    commands.py, order_types.py, payload.py
     outputs                   events.py
-    the rules of matching     matching.py
+    the rules of matching     matching.py, repeats.py
     the resting orders        engine_state.py, order_book.py, level.py, expired.py
     funds                     balances.py, holdings.py
     history and its queries   outcomes.py, reports.py, accounts.py, trade_columns.py

@@ -28,6 +28,8 @@ class Past(NamedTuple):
     """
     original_of: Callable[[Key], Key | None] = lambda key: None
     """Returns the original of an order that was rejected as a repeat, or None."""
+    has_further_logs: bool = False
+    """Whether there may be a repeated order, or a first command in a further log."""
 
 
 class Results(NamedTuple):

@@ -16,9 +16,8 @@ the engine compares the orders that two replacements reach.
 from array import array
 from collections.abc import Sequence
 from itertools import groupby
+from struct import Struct
 from typing import Final, final
-
-import cbor2
 
 from gossipbook.book.level import Key
 from gossipbook.book.payload import Cancellation, Instruction, Placement
@@ -28,53 +27,58 @@ from gossipbook.merkle import hash_bytes
 HASH_BITS: Final = 64
 HASH_MASK: Final = (1 << HASH_BITS) - 1
 """A call id is ``client id << HASH_BITS | hash``. It stands for one command of a call. Only calls
-with the same key and client id are compared, so a collision could harm nobody but its author.
+with the same key and client id are compared, so a collision could harm nobody but its author. An
+author can find one, so all peers must compare the same bits (docs/reference/wire.md#repeats).
 """
 
 _CALL_TAG = b"gossipbook/1 call"
 _TARGET_TAG = b"gossipbook/1 call target"
+_pack_terms = Struct(">B5Q").pack
+_pack_target = Struct(">3Q").pack
 
 
 def with_call_ids(
     author: PeerId, commands: Sequence[Instruction], client_ids: Sequence[int]
 ) -> list[Instruction]:
     """Return an entry's commands, each order and replacement of a call with its call id."""
+    if len(commands) == 1:  # the common case needs no grouping
+        return _marked(author, client_ids[0], commands)
     marked: list[Instruction] = []
     for client_id, group in groupby(client_ids):
         call = commands[len(marked) : len(marked) + len([*group])]
-        marked += _marked(author, client_id, call) if client_id else call
+        marked += _marked(author, client_id, call)
     return marked
 
 
 def _marked(author: PeerId, client_id: int, call: Sequence[Instruction]) -> list[Instruction]:
-    first_hash = _hash(_CALL_TAG, [author, client_id, *map(_terms, call)])
-    marked: list[Instruction] = []
+    marked = [*call]
+    if not client_id:
+        return marked
+    call_hash = _hash(_CALL_TAG, author, client_id.to_bytes(8), *map(_terms, call))
     for position, command in enumerate(call):
-        if isinstance(command, Cancellation):  # a second cancel does no harm
-            marked.append(command)
-        else:
-            call_id = client_id << HASH_BITS | (first_hash + position) & HASH_MASK
-            marked.append(tuple.__new__(type(command), (*command[:-1], call_id)))
+        if type(command) is not Cancellation:  # a second cancel does no harm
+            call_id = client_id << HASH_BITS | (call_hash + position) & HASH_MASK
+            marked[position] = tuple.__new__(type(command), (*command[:-1], call_id))
     return marked
 
 
-def _terms(command: Instruction) -> tuple[int, ...]:
-    """Return what equal commands share. Each kind has another number of terms."""
+def _terms(command: Instruction) -> bytes:
+    """Return what equal commands share."""
     if isinstance(command, Placement):
-        return command.market, command.side, command.price, command.quantity, command.order_type
+        market, side, price, quantity, order_type, _, _ = command
+        return _pack_terms(0, market, side, price, quantity, order_type)
     if isinstance(command, Cancellation):
-        return (command.market,)
-    return command.market, command.price, command.quantity, command.reduce_by
+        return _pack_terms(2, command.market, 0, 0, 0, 0)
+    return _pack_terms(3, command.market, command.price, command.quantity, command.reduce_by, 0)
 
 
-def with_target(call_id: int, target: Key) -> int:
+def with_target(call_id: int, seq: int, index: int) -> int:
     """Return the id under which a replacement is remembered, given the order that it reaches."""
-    _, seq, index = target
-    return call_id & ~HASH_MASK | _hash(_TARGET_TAG, [call_id & HASH_MASK, seq, index])
+    return call_id & ~HASH_MASK | _hash(_TARGET_TAG, _pack_target(call_id & HASH_MASK, seq, index))
 
 
-def _hash(tag: bytes, items: list[object]) -> int:
-    return int.from_bytes(hash_bytes(tag, cbor2.dumps(items))[: HASH_BITS // 8])
+def _hash(tag: bytes, *parts: bytes) -> int:
+    return int.from_bytes(hash_bytes(tag, *parts)[: HASH_BITS // 8])
 
 
 @final
@@ -88,6 +92,17 @@ class AppliedCalls:
         """The original of each order that was rejected as a repeat."""
         self._first_positions = array("Q")
         self._repeat_positions = array("Q")
+
+    def add_all(self, keys: Sequence[Key], commands: Sequence[Instruction]) -> None:
+        """Give empty tables the calls among an engine's first commands, which have no repeat."""
+        for position, command in enumerate(commands):
+            if isinstance(command, Cancellation) or not (call_id := command.call_id):
+                continue
+            if not isinstance(command, Placement):
+                call_id = with_target(call_id, command.target_seq, command.target_index)
+            key = keys[position]
+            if self.firsts.setdefault((key[0], call_id), key) is key:
+                self._first_positions.append(position)
 
     def add_first(self, position: int, key: Key, call_id: int) -> None:
         self.firsts[key[0], call_id] = key

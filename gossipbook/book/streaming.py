@@ -3,8 +3,8 @@
 A `StreamingMarket` gives the same trades, totals and digest as a `MatchingEngine` with the same
 commands, but supports neither rollback nor history queries. After each batch of commands, it
 replaces its engine with one that has only the resting orders. The states of closed orders go to
-`ClosedOrderStore`, which may store them on disk. Only the book, the accounts, one byte per
-command and the current batch stay in memory.
+`ClosedOrderStore`, which may store them on disk, and so do the calls (`repeats.py`). Only the book,
+the accounts, one byte per command and the current batch stay in memory.
 """
 
 from collections.abc import Callable, Iterable
@@ -17,9 +17,10 @@ from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.outcomes import Totals
-from gossipbook.book.payload import Instruction
+from gossipbook.book.payload import MAX_COMMANDS, Instruction
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER
 
 BATCH_COMMANDS = 16_384
 """The number of commands after which a streaming replay replaces its engine, to discard the
@@ -29,7 +30,7 @@ history. Each replacement takes time proportional to the size of the book.
 
 class ClosedOrderStore(Protocol):
     """A key-value store for closed orders. Each value is an integer that encodes the order's filled
-    lots and whether the order was cancelled.
+    lots and whether the order was cancelled. Calls are kept under keys that no order can have.
     """
 
     def put(self, ended: Iterable[tuple[Key, int]]) -> None: ...
@@ -61,6 +62,7 @@ class StreamingMarket:
         self._engine = MatchingEngine(market, begin=begin)
         self._outcomes = bytearray()
         self._traded: dict[PeerId, AuthorTotals] = {}
+        self._has_further_logs = False
 
     def apply(
         self, key: Key, instruction: Instruction, time_ms: int, not_before_ms: int = 0
@@ -126,6 +128,40 @@ class StreamingMarket:
         self._outcomes += engine.outcome_codes()
         for author, totals in engine.all_totals().items():
             self._traded[author] = add_totals(self._traded.get(author, NOTHING), totals)
+        self._store_calls(engine)
         self._engine = engine.successor()
-        self._engine.past = Past(closed_state=self._closed_orders.get)
+        past = Past(
+            closed_state=self._closed_orders.get,
+            first_call=lambda key, call_id: self._command_at(_call_key(key[0], call_id), key[0]),
+            original_of=lambda key: self._command_at(_repeat_key(key), key[0]),
+            has_further_logs=self._has_further_logs,
+        )
+        self._engine.follow(past)
         engine.retire()
+
+    def _store_calls(self, engine: MatchingEngine) -> None:
+        calls = engine.applied_calls()
+        commands = {_repeat_key(repeat): first for repeat, first in calls.originals.items()}
+        self._has_further_logs |= bool(commands)
+        for (author, call_id), first in calls.firsts.items():
+            if self._closed_orders.get(key := _call_key(author, call_id)) is None:
+                commands[key] = first
+                self._has_further_logs |= first[1] >= FIRST_FURTHER_NUMBER
+        self._closed_orders.put(
+            (key, seq * MAX_COMMANDS + index) for key, (_, seq, index) in commands.items()
+        )
+
+    def _command_at(self, key: Key, author: PeerId) -> Key | None:
+        value = self._closed_orders.get(key)
+        return None if value is None else (author, *divmod(value, MAX_COMMANDS))
+
+
+def _call_key(author: PeerId, call_id: int) -> Key:
+    """Return the key under which the first command with a call id is stored."""
+    return PeerId(author + call_id.to_bytes(16)), 0, 0
+
+
+def _repeat_key(repeat: Key) -> Key:
+    """Return the key under which the original of a repeated order is stored."""
+    author, seq, index = repeat
+    return author, seq, MAX_COMMANDS + index

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import takewhile
 
-from gossipbook.book.payload import Cancellation, Instruction
+from gossipbook.book.payload import Cancellation, Instruction, Placement
 from gossipbook.errors import ClientIdTooOld
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
@@ -57,16 +57,27 @@ class OwnCalls:
         if self._replica.has_witnesses:
             return calls[-1]
         calls.sort(key=lambda call: merge_key(self._entries_of(call)[0]))
-        chosen = next((call for call in calls if self.is_same(call, commands)), calls[-1])
+        chosen = next((call for call in calls if self._matches(call, commands)), calls[-1])
         call_ids = self._call_ids(chosen)
         return next(call for call in calls if self._call_ids(call) == call_ids)
 
     def _call_ids(self, call: Call) -> list[object]:
-        """Return what the engine compares to find a repeat. Cancels must be equal as they are."""
+        """Return what the engine compares to find a repeat. Cancels must reach the same orders."""
         return [
-            command if isinstance(command, Cancellation) else command.call_id
-            for command in self.commands_of(call)
+            command.call_id
+            if isinstance(command, Placement)
+            else (command.target_seq, command.target_index, getattr(command, "call_id", 0))
+            for command in map(self._aimed_at_original, self.commands_of(call))
         ]
+
+    def _aimed_at_original(self, command: Instruction) -> Instruction:
+        """Return a command that names the order which it reaches."""
+        if isinstance(command, Placement) or self._replica.has_witnesses:
+            return command
+        market = self._replica.market(self._replica.genesis.revisions[command.market].symbol)
+        named = self._author, command.target_seq, command.target_index
+        _, seq, index = market.engine.original_of(named)
+        return command._replace(target_seq=seq, target_index=index)
 
     def _find_all(self, client_id: int) -> list[Call]:
         """Return the latest valid call with this client id in each log."""
@@ -93,9 +104,15 @@ class OwnCalls:
         return max(self._highest_id, self._highest_pruned_id)
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
-        """Return whether a retry's ``commands`` match those of the original ``submit`` call.
-        Details that have been pruned are assumed to match.
+        """Return whether a retry's ``commands`` match those of the original ``submit`` call, or of
+        one of its repeats, which may have other expiries. Pruned details are assumed to match.
         """
+        if self._matches(call, commands):
+            return True
+        others = () if self._replica.has_witnesses else self._find_all(call.client_id)
+        return any(self._matches(other, commands) for other in others)
+
+    def _matches(self, call: Call, commands: Sequence[Instruction]) -> bool:
         if len(commands) != call.length:
             return False
         commands = [*map(self._replica.table.convert, commands)]
@@ -116,6 +133,7 @@ class OwnCalls:
         # A re-signed entry was first signed before any entry of this network.
         continues = self._replica.genesis.continues is not None
         first_signed_by_ms = log.entries[0].time_ms if continues else None
+        commands, placed = ([*map(self._aimed_at_original, part)] for part in (commands, placed))
         for command, original in zip(commands, placed, strict=True):
             if isinstance(command, Cancellation) or isinstance(original, Cancellation):
                 if command != original:
@@ -162,8 +180,8 @@ class OwnCalls:
         if replica.packer is not None:
             self._highest_id = max(self._highest_id, replica.packer.own_calls.highest_id)
         for log in replica.key_logs.of(self._author):
-            if self._indexed_lengths.get(log.author) == log.length:
-                break  # and the others have not changed since
+            if self._indexed_lengths.get(log.author) == log.length and log.proof is None:
+                break  # the others have not changed since; a fork can restore an earlier length
             self._index(log)
 
     def _index(self, log: AuthorLog) -> None:

@@ -48,6 +48,7 @@ IN_PROCESS = SIMULATOR | {
     "autopilot": Campaign("autopilot.campaign:play_story", "volunteers come and go, for days"),
     "open": Campaign("open.campaign:play_life", "an open network outlives its first peers"),
     "open-tiny": Campaign("open.campaign:play_tiny", TINY_SUMMARY),
+    "repeats": Campaign("simulated.repeats:play_history", "a key's logs repeat each other's calls"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
     "requests": Campaign("byzantine.requester:play_seed", "a member floods the autopilot"),
 }
@@ -79,6 +80,7 @@ RELEASE_OPTIONS = {
     "byzantine": "--minutes 1",
     "fuzz": "--count 150000",
     "crash": "--count 100",
+    "repeats": "--count 2000",
     "schedules": "--count 1 --size 25",
     "black-box": "--count 1 --size 40",  # with fewer than 25 cases, none has a runaway bot
     **{name: "--count 1 --size 10" for name in CAMPAIGNS if name.startswith("black-box-")},

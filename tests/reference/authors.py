@@ -30,7 +30,9 @@ def sell(price: int, lots: int = 1, market: int = 0) -> Placement:
 
 
 class TestAuthor:
-    """An author that signs a chain of entries. ``branch`` forks the chain under the same key."""
+    """An author that signs a chain of entries. ``branch`` forks the chain under the same key,
+    and ``further`` begins another log of that key.
+    """
 
     __test__ = False
 
@@ -48,7 +50,11 @@ class TestAuthor:
         payload: bytes | None = None,
         dependencies: tuple[Dependency, ...] = (),
         kind: int = KIND_COMMANDS,
+        client_id: int = 0,
     ) -> Entry:
+        if payload is None:
+            commands = instructions or [buy(1)]
+            payload = encode_payload(commands, [client_id] * len(commands))
         entry = sign_entry(
             self.keypair,
             log=self.author,
@@ -56,7 +62,7 @@ class TestAuthor:
             seq=len(self.entries),
             prev=self.entries[-1].id if self.entries else NO_ENTRY,
             hlc=hlc,
-            payload=encode_payload(instructions or [buy(1)]) if payload is None else payload,
+            payload=payload,
             dependencies=dependencies,
             kind=kind,
         )
@@ -76,6 +82,10 @@ class TestAuthor:
         other = self.branch(0)
         other.author = further_log(self.keypair.peer_id, count=count, random=number.to_bytes(4))
         return other
+
+    def number(self, seq: int) -> int:
+        """Return the number of this log's entry at ``seq``, by which commands name its orders."""
+        return int.from_bytes(self.author[:-32], "little") * 2**18 + seq
 
 
 def fresh(entry: Entry) -> Entry:

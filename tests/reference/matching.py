@@ -71,6 +71,20 @@ class Transfer(NamedTuple):
     amounts: Amounts
 
 
+class Call(NamedTuple):
+    """What a command shares with its repeats."""
+
+    client_id: int
+    commands: tuple[Instruction, ...]
+    """All commands of its call, with 0 for each expiry and target."""
+    position: int
+
+
+def log_with(seq: int) -> int:
+    """Return the tag of the log with this entry number, or 0 for a key's first log."""
+    return seq // 2**18 if seq >= 2**62 else 0
+
+
 class NaiveMarket:
     def __init__(self, market: Market) -> None:
         self.market = market
@@ -88,6 +102,8 @@ class NaiveMarket:
         self.transfers: list[Transfer] = []  # since the market has had funds
         self.retired: set[bytes] = set()  # keys that were replaced
         self.draws_on: dict[bytes, bytes] = {}  # by replacement key: whose endowment it has
+        self.calls: list[tuple[Key, Call, Key | None]] = []  # with the order that each has reached
+        self.originals: dict[Key, Key] = {}  # of the orders that were rejected as repeats
 
     def prune(self) -> None:
         """Drop the statuses of closed orders, as a checkpoint does."""
@@ -96,7 +112,13 @@ class NaiveMarket:
         self.counted_from = len(self.events)
 
     def apply(
-        self, key: Key, instruction: Instruction, time_ms: int = 0, not_before_ms: int = 0
+        self,
+        key: Key,
+        instruction: Instruction,
+        time_ms: int = 0,
+        not_before_ms: int = 0,
+        *,
+        call: Call | None = None,
     ) -> list[Event]:
         self.key, self.now, self.time = key, [], EPOCH + timedelta(milliseconds=time_ms)
         self.now_ms = max(time_ms, not_before_ms)
@@ -108,6 +130,10 @@ class NaiveMarket:
         expired, self.now = self.now, []
         if isinstance(instruction, Cancellation):
             self._cancel(key, instruction)
+        elif call is not None and (original := self._repeated_by(key, instruction, call)):
+            self._refuse(key, instruction, "repeated")
+            if isinstance(instruction, Placement):
+                self.originals[key] = original
         elif self._is_closed():
             self._refuse(key, instruction, "market-closed")
         elif isinstance(instruction, Placement):
@@ -120,6 +146,22 @@ class NaiveMarket:
 
     def _has_expired(self, expires_ms: int) -> bool:
         return 0 < expires_ms <= self.now_ms
+
+    # Repeats.
+
+    def _repeated_by(self, key: Key, command: Placement | Replacement, call: Call) -> Key | None:
+        """Return the earliest equal command of the key, if that is in another log."""
+        reached = None
+        if isinstance(command, Replacement):
+            reached = self._reached(key, command.target_seq, command.target_index)
+        self.calls.append((key, call, reached))
+        equal = (other for other, *rest in self.calls if rest == [call, reached])
+        earliest = next(other for other in equal if other[0] == key[0])
+        return None if log_with(earliest[1]) == log_with(key[1]) else earliest
+
+    def _reached(self, key: Key, seq: int, index: int) -> Key:
+        named = (key[0], seq, index)
+        return self.originals.get(named, named)
 
     # Hours.
 
@@ -344,12 +386,11 @@ class NaiveMarket:
                 self._rest(moved)
 
     def _target(self, key: Key, seq: int, index: int) -> NaiveOrder | None:
-        target = (key[0], seq, index)
+        target = self._reached(key, seq, index)
         status = self.statuses.get(target)
-        if not (seq, index) < (key[1], key[2]):
-            self._reject("target-not-earlier")
-        elif status is None or status.state == "rejected":
-            self._reject("unknown-order")
+        if status is None or status.state == "rejected":
+            is_later = target >= key and log_with(key[1]) in (0, log_with(target[1]))
+            self._reject("target-not-earlier" if is_later else "unknown-order")
         elif status.state == "filled":
             self._reject("already-filled")
         elif status.state == "cancelled":
@@ -544,7 +585,7 @@ class NaiveMarket:
 REJECTIONS = [
     "fok-unfillable", "post-only-would-trade", "target-not-earlier",
     "already-filled", "already-cancelled", "unknown-order", "expired",
-    "out-of-range", "market-closed", "insufficient-funds", "too-many-orders", "too-many-orders",
+    "out-of-range", "market-closed", "insufficient-funds", "too-many-orders", "repeated",
 ]  # fmt: skip
 
 

@@ -22,16 +22,20 @@ def instructions(market_count: int, latest_ms: int = LIMIT) -> st.SearchStrategy
     soon = st.sampled_from([1, 45_000, START_MS + 1_000])
     expiry = soon | st.integers(1, latest_ms)
     optional, optional_expiry = number | zero, zero | zero | expiry
-    resting = st.builds(Placement, markets, sides, number, number, st.just(GTC), optional_expiry)
+    resting = st.builds(
+        Placement, markets, sides, number, number, st.just(GTC), optional_expiry, zero
+    )
     return st.one_of(
         resting,
         resting,
         resting,
-        st.builds(Placement, markets, sides, number, number, st.integers(0, 3), optional_expiry),
-        st.builds(Placement, markets, sides, zero, number, st.just(IOC), zero),
+        st.builds(
+            Placement, markets, sides, number, number, st.integers(0, 3), optional_expiry, zero
+        ),
+        st.builds(Placement, markets, sides, zero, number, st.just(IOC), zero, zero),
         st.builds(Cancellation, *target),
-        st.builds(Replacement, *target, number, zero, optional, optional_expiry),
-        st.builds(Replacement, *target, optional, number, zero, optional_expiry),
-        st.builds(Replacement, *target, zero, zero, number, optional_expiry),
-        st.builds(Replacement, *target, optional, zero, optional, expiry),
+        st.builds(Replacement, *target, number, zero, optional, optional_expiry, zero),
+        st.builds(Replacement, *target, optional, number, zero, optional_expiry, zero),
+        st.builds(Replacement, *target, zero, zero, number, optional_expiry, zero),
+        st.builds(Replacement, *target, optional, zero, optional, expiry, zero),
     )

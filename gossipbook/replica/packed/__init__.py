@@ -15,7 +15,7 @@ Modules, in reading order::
 
     the sizes of all parts              windows.py
     commands as bytes                   rows.py
-    old history                         segment.py, segments.py
+    old history                         segment.py, call_index.py, segments.py
     a market's history, and its reads   history.py, reads.py
     deep replays                        backlog.py, replay.py, late_changes.py
     starts and repairs, from the logs   from_logs.py, recheck.py, repair.py

@@ -141,6 +141,11 @@ def keys_of(codes: Iterable[int], authors: Sequence[LogId]) -> list[Key]:
     return keys
 
 
+def key_with(code: int, authors: Sequence[LogId]) -> Key:
+    """Return the key with one code, at a cost that does not grow with the table."""
+    return *numbered(authors[code >> 40], code >> 8 & _SEQ_MASK), code & 255
+
+
 def logs_in(keys: Sequence[Key]) -> list[LogId]:
     """Return a sorted table with the logs of these commands, and with their keys."""
     logs: set[LogId] = {*map(itemgetter(0), keys)}

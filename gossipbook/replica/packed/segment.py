@@ -31,6 +31,7 @@ from gossipbook.replica.packed.rows import (
     Row,
     key_codes,
     key_of,
+    key_with,
     keys_of,
     logs_in,
     pack,
@@ -99,9 +100,9 @@ class Segment:
     fates: bytes
     closed_states: bytes
     first_calls: bytes
-    """The hash of each call id with the code of its first command, as a ``_table``."""
+    """A ``_table`` of each call id's hash, its client id, and the code of its first command."""
     originals: bytes
-    """The code of each repeated order with that of its original, as a ``_table``."""
+    """A ``_table`` of each repeated order's code, and that of its original."""
     checksum: int = field(init=False)
     """Of all the fields above, from the moment at which they were made."""
     excerpt: Excerpt | None = None
@@ -184,14 +185,22 @@ class Segment:
 
     def first_call(self, author: PeerId, call_id: int) -> Key | None:
         """Return the first command here with this author and call id, or None."""
-        codes = _values_of(self.first_calls, call_id & HASH_MASK)
-        keys = keys_of(codes, self.authors) if codes else ()
-        return next((key for key in keys if key[0] == author), None)
+        for client_id, code in _rows_with(call_id & HASH_MASK, self.first_calls, width=3):
+            key = key_with(code, self.authors)
+            if client_id == call_id >> HASH_BITS and key[0] == author:  # hashes can collide
+                return key
+        return None
+
+    def call_hashes(self) -> Sequence[int]:
+        items = memoryview(self.first_calls).cast("Q")
+        return items[: len(items) // 3]
 
     def original_of(self, key: Key) -> Key | None:
         """Return the original of an order that was rejected here as a repeat, or None."""
-        codes = _values_of(self.originals, self._code_of(key)) if self.originals else ()
-        return keys_of(codes, self.authors)[0] if codes else None
+        if self.originals:
+            for (code,) in _rows_with(self._code_of(key), self.originals, width=2):
+                return key_with(code, self.authors)
+        return None
 
     def _code_of(self, key: Key) -> int:
         """Return the code of a key; -1 if the table lacks its log."""
@@ -239,7 +248,8 @@ def pack_segment(
     results = engine.export()
     traded: Mapping[Any, AuthorTotals] = engine.all_totals()
     command_keys = [*map(itemgetter(1), rows)]
-    firsts, originals = engine.calls.firsts, engine.calls.originals
+    calls = engine.applied_calls()
+    firsts, originals = calls.firsts, calls.originals
     authors = tuple(logs_in([*command_keys, *results.keys, *originals.values()]))
     numbers = {author: number for number, author in enumerate(authors)}
     last_seqs = _last_seqs(command_keys)
@@ -248,7 +258,9 @@ def pack_segment(
     closed_states = [*map(states.__getitem__, orders)]
     record_keys = key_codes(results.keys, numbers)
     trade_count = sum(map((0).__lt__, results.codes))
-    highest: dict[Any, int] = {author: call_id >> HASH_BITS for author, call_id in sorted(firsts)}
+    client_ids = [call_id >> HASH_BITS for _, call_id in firsts]
+    by_id = sorted(zip(map(itemgetter(0), firsts), client_ids, strict=True), key=itemgetter(1))
+    highest: dict[LogId, int] = dict(by_id)
     accounts = [
         [last_seqs.get(log, -1), highest.get(log, 0), *traded.get(log, NOTHING)] for log in authors
     ]
@@ -269,22 +281,24 @@ def pack_segment(
         orders=array("Q", orders),
         fates=bytes([RESTING if state is None else state & 1 for state in closed_states]),
         closed_states=pack(closed_states),
-        first_calls=_table(hashes, key_codes(firsts.values(), numbers)),
+        first_calls=_table(hashes, client_ids, key_codes(firsts.values(), numbers)),
         originals=_table(key_codes(originals, numbers), key_codes(originals.values(), numbers)),
     )
 
 
-def _table(keys: Sequence[int], values: Sequence[int]) -> bytes:
-    """Pack pairs of 64-bit integers for ``_values_of``: the sorted keys, and then their values."""
-    pairs = sorted(zip(keys, values, strict=True))
-    return bytes(array("Q", [*map(itemgetter(0), pairs), *map(itemgetter(1), pairs)]))
+def _table(keys: Sequence[int], *others: Sequence[int]) -> bytes:
+    """Pack columns of 64-bit integers one after another, with the rows sorted by their keys."""
+    order = sorted(range(len(keys)), key=keys.__getitem__)
+    return bytes(array("Q", [column[at] for column in (keys, *others) for at in order]))
 
 
-def _values_of(table: bytes, key: int) -> Sequence[int]:
+def _rows_with(key: int, table: bytes, *, width: int) -> list[Sequence[int]]:
+    """Return the other fields of the rows with this key, in a table of ``width`` columns."""
     items = memoryview(table).cast("Q")
-    count = len(items) // 2
+    count = len(items) // width
     first = bisect_left(items, key, hi=count)
-    return items[count + first : count + bisect_right(items, key, lo=first, hi=count)]
+    end = bisect_right(items, key, lo=first, hi=count)
+    return [items[count + at :: count] for at in range(first, end)]
 
 
 def _index_in(items: Sequence[Any], item: object) -> int | None:

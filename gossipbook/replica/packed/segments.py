@@ -18,11 +18,15 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, is_first_log, key_of_log, located
 from gossipbook.replica.market import CorruptHistory, UnsealedPast
+from gossipbook.replica.packed.call_index import CallIndex
 from gossipbook.replica.packed.rows import Row, pack, play, unpack
 from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
 from gossipbook.replica.packed.windows import Windows
 
 _NO_SNAPSHOT = pack(b"")
+
+DIRECT_SEARCHES = 4
+"""The number of segments that are searched for a call before the call index is asked."""
 
 
 class Visit(NamedTuple):
@@ -53,6 +57,7 @@ class Segments:
         self._visits: dict[LogId, array[int]] = {}
         self._highest_ids: dict[LogId, array[int]] = {}  # the highest client id up to each visit
         self._keys_with_further_logs: frozenset[PeerId] = frozenset()  # a prefix keeps them all
+        self._call_index = CallIndex()
 
     @property
     def last_key(self) -> MergeKey | None:
@@ -88,6 +93,7 @@ class Segments:
             traded=self.traded,
             first_call=partial(self._first_call, end),
             original_of=partial(self._original_of, end),
+            has_further_logs=bool(self._keys_with_further_logs),
         )
 
     def size_after(self, engine: MatchingEngine) -> int:
@@ -109,7 +115,7 @@ class Segments:
         self._index(segment)
         self.snapshot = pack(snapshot)
         self._outcomes += engine.outcome_codes()
-        successor.past = self._past
+        successor.follow(self._past)
         return successor
 
     def add_excerpt(self, segment: Segment, engine: MatchingEngine) -> None:
@@ -161,7 +167,9 @@ class Segments:
         """Return a copy with the first ``count`` segments. Yields the work of each step."""
         kept = copy(self)
         kept.all, kept.traded, kept._visits = self.all[:count], {**self.traded}, {**self._visits}
-        kept._highest_ids = {**self._highest_ids}
+        kept._highest_ids, kept._call_index = {**self._highest_ids}, self._call_index.copy()
+        while (indexed_count := kept._call_index.segment_count) > count:
+            yield kept._call_index.drop_last(self.all[indexed_count - 1])
         for segment in reversed(self.all[count:]):
             kept.snapshot = segment.snapshot
             for author, _, _, traded in segment.accounts():
@@ -215,19 +223,30 @@ class Segments:
         return None if segment is None or segment.end > end else segment.fate_of(key)
 
     def _first_call(self, end: int, key: Key, call_id: int) -> Key | None:
-        """Client ids usually increase, so that no segment is searched."""
         author, seq, _ = key
         if seq < FIRST_FURTHER_NUMBER and author not in self._keys_with_further_logs:
             return None
-        first = bisect_left(self._highest_ids.get(author, ()), call_id >> HASH_BITS)
-        for segment in map(self._segment_of, self._visits.get(author, ())[first:]):
+        highest_ids = self._highest_ids.get(author)
+        if not highest_ids or highest_ids[-1] < call_id >> HASH_BITS:  # as with increasing ids
+            return None
+        for segment in self._call_candidates(author, call_id):
             if segment.end > end:
                 break
             if found := segment.first_call(author, call_id):
                 return found
         return None
 
+    def _call_candidates(self, author: PeerId, call_id: int) -> Iterator[Segment]:
+        """Yield segments, so that the first of them that has this call is the oldest that has."""
+        first = bisect_left(self._highest_ids[author], call_id >> HASH_BITS)
+        visits = self._visits[author]
+        yield from map(self._segment_of, visits[first : first + DIRECT_SEARCHES])
+        if first + DIRECT_SEARCHES < len(visits):
+            yield from self._call_index.candidates(self.all, call_id)
+
     def _original_of(self, end: int, key: Key) -> Key | None:
+        if key[0] not in self._keys_with_further_logs:
+            return None
         segment = self.with_command(key)
         return None if segment is None or segment.end > end else segment.original_of(key)
 
@@ -237,5 +256,5 @@ class Segments:
 
 def _engine(market: Market, snapshot: bytes, past: Past) -> MatchingEngine:
     engine = MatchingEngine(market, begin=unpack(snapshot))
-    engine.past = past
+    engine.follow(past)
     return engine

@@ -37,7 +37,7 @@ def model():
 
 def successor_of(engine):
     results, successor = engine.export(), engine.successor()
-    successor.past = Past(results.outcomes, results.closed.get, engine.all_totals())
+    successor.follow(Past(results.outcomes, results.closed.get, engine.all_totals()))
     return successor
 
 

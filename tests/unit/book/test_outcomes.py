@@ -9,6 +9,7 @@ from gossipbook.book.outcomes import (
     MARKET_CLOSED,
     OUT_OF_RANGE,
     REJECTION_REASONS,
+    REPEATED,
     REPLACED_TO,
     TOO_LATE,
     TOO_MANY_ORDERS,
@@ -51,7 +52,8 @@ def test_market_totals_are_updated_when_history_grows_or_shrinks():
 
 
 def test_each_rejection_has_its_own_reason():
-    assert len(set(REJECTION_REASONS)) == TOO_MANY_ORDERS - FOK_UNFILLABLE + 1
+    assert len(set(REJECTION_REASONS)) == REPEATED - FOK_UNFILLABLE + 1
+    assert REJECTION_REASONS[REPEATED - FOK_UNFILLABLE] == "repeated"
     assert REJECTION_REASONS[TOO_MANY_ORDERS - FOK_UNFILLABLE] == "too-many-orders"
     assert REJECTION_REASONS[INSUFFICIENT_FUNDS - FOK_UNFILLABLE] == "insufficient-funds"
     assert REJECTION_REASONS[MARKET_CLOSED - FOK_UNFILLABLE] == "market-closed"

@@ -12,6 +12,7 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import SELL, Cancellation, Instruction, Placement, Replacement
+from gossipbook.book.repeats import with_call_ids
 from gossipbook.book.streaming import StreamingMarket
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market
 from gossipbook.identity import PeerId
@@ -39,14 +40,14 @@ SIDE, LOTS, EARLIER = st.integers(0, 1), st.integers(1, 9), st.integers(0, 39)
 PRICE, NEW_PRICE = st.integers(97, 103), st.integers(98, 102)
 NONE, END = st.just(0), st.integers(1, 60)
 INSTRUCTIONS = st.one_of(
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, st.integers(0, 3), NONE),
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, NONE),
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, END),
-    st.builds(Placement, NONE, SIDE, NONE, LOTS, st.just(IOC), NONE),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, st.integers(0, 3), NONE, NONE),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, NONE, NONE),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, END, NONE),
+    st.builds(Placement, NONE, SIDE, NONE, LOTS, st.just(IOC), NONE, NONE),
     st.builds(Cancellation, NONE, EARLIER, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NEW_PRICE, LOTS, NONE, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, LOTS, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, NONE, END),
+    st.builds(Replacement, NONE, EARLIER, NONE, NEW_PRICE, LOTS, NONE, NONE, NONE),
+    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, LOTS, NONE, NONE),
+    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, NONE, END, NONE),
 )
 STEPS = st.tuples(st.sampled_from(AUTHORS), INSTRUCTIONS)
 FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, max_size=size))
@@ -80,3 +81,19 @@ def test_closed_order_state_is_kept_across_batches() -> None:
         (a, 3, 0), Cancellation(0, target_seq=0, target_index=0), 3
     )  # too late: rejected
     assert streaming.totals.rejections == 1 and closed.found == 1
+
+
+@pytest.mark.parametrize("batch_size", [1, 2, 3])
+def test_calls_and_originals_are_kept_across_batches(batch_size: int) -> None:
+    a, further = AUTHORS[0], 2**62
+    order = Placement(0, SELL, price=100, quantity=5, order_type=GTC)
+    reductions = [Replacement(0, seq, 0, 0, 0, reduce_by=1) for seq in (further, 0)]
+    calls = [(0, 7, order), (1, 7, order), (further, 7, order)]
+    calls += [(2, 8, reductions[0]), (further + 1, 8, reductions[1])]
+    engine = MatchingEngine(Market("ONE"))
+    streaming = StreamingMarket(Market("ONE"), ClosedOrders(), batch_size=batch_size)
+    for seq, client_id, command in calls:
+        for market in (engine, streaming):
+            market.apply((a, seq, 0), *with_call_ids(a, [command], [client_id]), 0)
+    assert streaming.totals.rejections == 2
+    assert streaming.finish().root == engine.digest().root

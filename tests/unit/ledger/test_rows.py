@@ -17,13 +17,12 @@ AUTHORS = [bytes([number]) * 32 for number in range(3)]
 
 sizes = st.integers(1, 4) | st.sampled_from([255, 257, 65_537, 1 << 32, MAX_INTEGER])
 expiries = st.sampled_from([0, 0, 5_000, 1 << 41, MAX_INTEGER])
+zero = st.just(0)
 instructions = st.one_of(
-    st.builds(Placement, st.just(0), st.integers(0, 1), sizes, sizes, st.just(0), expiries),
-    st.builds(Placement, st.just(0), st.integers(0, 1), st.just(0), sizes, st.just(1), st.just(0)),
-    st.builds(
-        Replacement, st.just(0), st.integers(0, 9), st.just(0), sizes, sizes, st.just(0), expiries
-    ),
-    st.builds(Cancellation, st.just(0), st.integers(0, 9), st.just(0)),
+    st.builds(Placement, zero, st.integers(0, 1), sizes, sizes, zero, expiries, zero),
+    st.builds(Placement, zero, st.integers(0, 1), zero, sizes, st.just(1), zero, zero),
+    st.builds(Replacement, zero, st.integers(0, 9), zero, sizes, sizes, zero, expiries, zero),
+    st.builds(Cancellation, zero, st.integers(0, 9), zero),
 )
 
 

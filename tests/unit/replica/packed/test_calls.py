@@ -4,25 +4,38 @@ from types import SimpleNamespace
 
 from gossipbook.replica.packed.calls import PackedCalls
 
+KEY = b"k" * 32
 
-def index_of(*ids_by_seq):
-    calls = PackedCalls()
-    calls.add(SimpleNamespace(seq=seq, client_ids=ids) for seq, ids in enumerate(ids_by_seq))
+
+def add(calls, *ids_by_seq, log=KEY):
+    calls.add(
+        SimpleNamespace(author=log, seq=seq, client_ids=ids) for seq, ids in enumerate(ids_by_seq)
+    )
     return calls
 
 
+def numbers(client_id, *ids_by_seq):
+    return [*add(PackedCalls(), *ids_by_seq).numbers_of(client_id)]
+
+
 def test_ids_are_found_in_any_order():
-    calls = index_of((9, 9), (), (0, 4, 7), (2,))
-    assert [calls.seq_of(client_id) for client_id in (9, 4, 7, 2)] == [0, 2, 2, 3]
-    assert [calls.seq_of(client_id) for client_id in (0, 3, 10)] == [None] * 3
-    assert (calls.length, calls.highest_id) == (4, 9)
+    ids = (9, 9), (), (0, 4, 7), (2,)
+    assert [numbers(client_id, *ids) for client_id in (9, 4, 7, 2)] == [[0], [2], [2], [3]]
+    assert [numbers(client_id, *ids) for client_id in (0, 3, 10)] == [[]] * 3
+    assert add(PackedCalls(), *ids).highest_id == 9
 
 
-def test_repeated_id_gives_its_last_entry():
-    assert index_of((5,), (6,), (5,)).seq_of(5) == 2
+def test_repeated_id_gives_its_last_entry_first():
+    assert numbers(5, (5,), (6,), (5,)) == [2, 0]
+
+
+def test_id_is_found_in_each_log_also_after_a_summary():
+    calls = add(PackedCalls(), (5,), (6,))
+    add(calls, (), (), (6,), log=(2**44).to_bytes(6, "little") + KEY)
+    assert [*PackedCalls.of_fields(calls.fields()).numbers_of(6)] == [2**62 + 2, 1]
 
 
 def test_bytes_that_span_two_ids_are_no_match():
     spanned = 1 << 8  # the last seven bytes of 1, and the first of 512
-    assert index_of((1,), (512,)).seq_of(spanned) is None
-    assert index_of((spanned,), (1,), (512,)).seq_of(spanned) == 0
+    assert numbers(spanned, (1,), (512,)) == []
+    assert numbers(spanned, (spanned,), (1,), (512,)) == [0]
