@@ -121,6 +121,7 @@ class OrderVoided(GossipbookError):
     """The order is void, because its author's log was closed before the order became final.
 
     A log is closed when its author signs two conflicting histories or is removed from the network.
+    A continuation also closes all further logs, whose unsent orders are signed again with new ids.
     """
 
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gossipbook.log.frontier import Head
-from gossipbook.log_ids import LogId
+from gossipbook.log_ids import LogId, is_first_log
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
 from gossipbook.util.plurals import plural
@@ -62,14 +62,14 @@ class Losses:
     def _lack(self, state: Checkpoint | None) -> str | None:
         if state is None:
             return "has not been checked yet, and may lack entries" if self.heads else None
-        begins, count, is_uncertain = state.begins, 0, False
+        count, is_uncertain = 0, False
         for author, head in self.heads.items():
-            begin = begins.get(author)
+            begin = state.begin_of(author)
             if begin is None or begin.length < head.length:
                 count += head.length - (begin.length if begin else 0)
             elif begin.length == head.length:
                 is_uncertain |= begin.head_id != head.head_id
-            else:  # after the first state, the log may have grown in the new network
+            elif is_first_log(author):  # after the first state, only that one can have grown
                 is_uncertain |= state.number > self.first_seal
         if count:
             return f"lacks {count:,} {'entry' if count == 1 else 'entries'}"

@@ -10,7 +10,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.log.merge import merge_key
-from gossipbook.log_ids import LogId, located, numbered
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
 from gossipbook.replica.calls import Call, calls_in
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
@@ -54,8 +54,9 @@ class OwnCalls:
             )
         if len(calls) < 2:
             return calls[0] if calls else None
-        if self._replica.has_witnesses:
-            return calls[-1]
+        if self._replica.has_witnesses:  # a continuation has ended all logs but the first
+            calls.sort(key=lambda call: (call.seq < FIRST_FURTHER_NUMBER, call.seq))
+            return next((call for call in calls if self.is_same(call, commands)), calls[-1])
         calls.sort(key=lambda call: merge_key(self._entries_of(call)[0]))
         chosen = next((call for call in calls if self._matches(call, commands)), calls[-1])
         call_ids = self._call_ids(chosen)
@@ -173,8 +174,11 @@ class OwnCalls:
         if self._since is not replica.checkpoints[0]:
             self._since = replica.checkpoints[0]
             known = [call for call in self._since.calls if call.author == self._author]
-            self._calls = {self._author: {call.client_id: call for call in known}}
-            self._highest_pruned_id = max(self._calls[self._author], default=0)
+            self._calls = {}
+            for call in known:
+                log_id, _ = located(call.author, call.seq)
+                self._calls.setdefault(log_id, {})[call.client_id] = call
+            self._highest_pruned_id = max((call.client_id for call in known), default=0)
             self._pruned = None
             self._indexed_lengths = {}
         if replica.packer is not None:

@@ -7,18 +7,17 @@ expiry. Those three are compared only if no replacement can lie between the call
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple, cast
+from typing import cast
 
 from gossipbook.book.commands import SIDES
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.order_types import ORDER_TYPES
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.book.snapshot import decode_market
-from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
+from gossipbook.log_ids import is_same_log
 from gossipbook.replica.calls import Call
-from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint import RestingTerms, resting_orders
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.round_cap import has_had_close, may_have_been_capped
 
@@ -29,20 +28,14 @@ _TYPE_OUTCOMES = {outcome for order_type in ORDER_TYPES for outcome in order_typ
 """The outcomes that depend on an order's type. Any other outcome says nothing about the type."""
 
 
-class _Resting(NamedTuple):
-    """A resting order at a checkpoint. The quantity in ``terms`` includes the filled part."""
-
-    terms: Placement
-    signed_ms: int
-
-
 class PrunedOrders:
     """One author's orders at a replica's oldest retained checkpoint."""
 
     def __init__(self, replica: Replica, author: PeerId) -> None:
         checkpoint = replica.checkpoints[0]
         self._log_head = checkpoint.begins[author]
-        self._resting = _resting_orders(checkpoint, replica.genesis, author)
+        self._has_further_logs = checkpoint.ended_logs.has_key(author)
+        self._resting = resting_orders(checkpoint, replica.genesis, author)
         self._replica = replica
         self._closed = {
             (order.order_id.seq, order.order_id.index): order
@@ -55,7 +48,7 @@ class PrunedOrders:
 
         The original commands are gone, so the retry is compared with the author's retained orders.
         """
-        has_later_entries = call.seq + 1 < self._log_head.length
+        has_later_entries = self._has_further_logs or call.seq + 1 < self._log_head.length
         replaced = {
             (command.target_seq, command.target_index)
             for command in commands
@@ -86,16 +79,16 @@ class PrunedOrders:
         """
         target = cancellation.target_seq, cancellation.target_index
         order = self._resting.get(target)
-        if order is None or target >= position:
+        if order is None or target >= position or not is_same_log(target[0], position[0]):
             return False
         return self._terms(order).market == cancellation.market
 
-    def _terms(self, order: _Resting) -> Placement:
+    def _terms(self, order: RestingTerms) -> Placement:
         """Return the order as a placement in current ticks and lots, to compare with a retry."""
         return cast(Placement, self._replica.table.convert(order.terms))
 
     def _matches_resting(
-        self, command: Placement, order: _Resting, *, may_be_replaced: bool
+        self, command: Placement, order: RestingTerms, *, may_be_replaced: bool
     ) -> bool:
         terms = self._terms(order)
         if (command.market, command.side) != (terms.market, terms.side):
@@ -162,23 +155,3 @@ def expiry_matches(
     if first_signed_ms == signed_ms:
         return True
     return first_signed_by_ms is not None and first_signed_ms <= first_signed_by_ms
-
-
-def _resting_orders(
-    checkpoint: Checkpoint, genesis: Genesis, author: PeerId
-) -> dict[Position, _Resting]:
-    """Return the author's orders at a checkpoint, in the units that their markets had there."""
-    resting = {}
-    network = checkpoint.network(genesis)
-    for listed, encoded in zip(network.markets, checkpoint.market_parts, strict=True):
-        market = network.revision_of(listed.symbol)
-        if not encoded:
-            continue
-        snapshot = decode_market(encoded)
-        for side, (orders, times) in enumerate(zip(snapshot.dump, snapshot.times, strict=True)):
-            for order, signed_ms in zip(orders, times, strict=True):
-                (owner, seq, index), price, quantity, _, _, order_type, expires_ms = order
-                if owner == author:
-                    terms = Placement(market, side, price, quantity, order_type, expires_ms)
-                    resting[seq, index] = _Resting(terms, signed_ms)
-    return resting

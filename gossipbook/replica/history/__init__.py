@@ -2,7 +2,8 @@
 
 Modules, in reading order::
 
-    trade totals and own orders  pruned.py, missed_orders.py
-    their stored form            anchor_rows.py
-    the ledger                   ledger_state.py, unwritten_blocks.py
+    trade totals and own orders   pruned.py, missed_orders.py
+    their stored form             anchor_rows.py
+    own entries to sign again     reissue.py
+    the ledger                    ledger_state.py, unwritten_blocks.py
 """

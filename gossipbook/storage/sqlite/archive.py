@@ -248,12 +248,12 @@ def _identify_authors(
     genesis: Genesis,
     checkpoint: Checkpoint,
     starts: Sequence[Checkpoint],
-) -> dict[int, PeerId]:
+) -> dict[int, LogId]:
     """Return the authors' keys by author number. If an author's row is corrupt, the key is inferred
     from the checksum of an entry that follows a known log head.
     """
     owners = _valid_authors(connection)
-    heads: dict[int, list[tuple[PeerId, LogBegin]]] = {}
+    heads: dict[int, list[tuple[LogId, LogBegin]]] = {}
     for author in checkpoint.begins.keys() - owners.values():
         for start in (*starts, checkpoint):
             begin = start.begins.get(author, LogBegin())
@@ -273,12 +273,12 @@ def _identify_authors(
     return owners
 
 
-def _valid_authors(connection: sqlite3.Connection) -> dict[int, PeerId]:
+def _valid_authors(connection: sqlite3.Connection) -> dict[int, LogId]:
     rows = (row for row in salvage_rows(connection, "authors") if is_valid(*row))
     return {number: author for number, author, *_ in rows}
 
 
-def _archived_seqs(owners: Mapping[int, PeerId], checkpoint: Checkpoint) -> dict[int, range]:
+def _archived_seqs(owners: Mapping[int, LogId], checkpoint: Checkpoint) -> dict[int, range]:
     return {
         number: range(checkpoint.begins.get(author, LogBegin()).length)
         for number, author in owners.items()

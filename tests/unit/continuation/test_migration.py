@@ -87,6 +87,7 @@ def test_more_keys_than_a_seal_can_list_keep_their_trades():
     for number in range(1, count + 1):
         visitor = TestAuthor(2)
         visitor.keypair = gb.Keypair.from_seed(number.to_bytes(32, "big"))
+        visitor.author = visitor.keypair.peer_id
         entries.append(visitor.write(buy(2 * number), hlc=at(2 * number)))
         entries.append(seller.write(sell(1), hlc=at(2 * number + 1)))
     stored = StoredState(entries, clock_high_water=at(3 * count))

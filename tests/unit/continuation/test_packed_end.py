@@ -29,7 +29,7 @@ def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def unforked(market: AgedMarket) -> int:
-    """Return a trader whose store can continue the network."""
+    """Return a trader whose log has not forked."""
     return 1 if any(proof.author == market.authors[0].author for proof in market.proofs) else 0
 
 
@@ -58,6 +58,41 @@ def test_packed_store_creates_the_same_network(tmp_path, seed, checkpoint_every)
             for stored in contents(market, tmp_path / "peer.db", unforked(market))
         )
     assert encoded(packed) == encoded(decoded)
+
+
+@pytest.mark.parametrize("checkpoint_every", [16, 16_384])
+@pytest.mark.parametrize("seed", SEEDS[:6])
+def test_all_stores_with_further_logs_compute_the_same_network(tmp_path, seed, checkpoint_every):
+    market = AgedMarket(seed, entry_count=120, checkpoint_every=checkpoint_every, further=6)
+    made = set()
+    with tiny_windows():
+        for owner, author in enumerate(market.authors):
+            for stored in contents(market, tmp_path / f"{owner}.db", owner):
+                network = continue_store(market.genesis, stored, author.author, market.terms)
+                made.add(network.genesis.network_id)
+        followed = follow(
+            market.genesis, stored, author.author, network.genesis, has_certificate=True
+        )
+        old = replica_of(market.genesis, stored, author.author)
+    assert len(made) == 1 and followed.write.checkpoint == network.write.checkpoint
+    new = Replica(network.genesis, checkpoint=network.write.checkpoint)
+    assert sorted(new.logs) == sorted(author.author for author in market.authors)
+    for symbol in "TEA", "JAM":
+        assert new.market(symbol).engine.snapshot() == old.market(symbol).engine.snapshot()
+    for log in market.further:
+        ended = network.write.checkpoint.begin_of(log.author)
+        assert (ended.length if ended else 0) == old.head(log.author).length
+
+
+def test_store_of_a_forked_key_creates_the_same_network(tmp_path):
+    market = next(market for market in map(AgedMarket, range(99)) if unforked(market) == 1)
+    with tiny_windows():
+        forked, other = (
+            continue_store(market.genesis, stored, market.authors[owner].author, market.terms)
+            for owner in (0, 1)
+            for stored in contents(market, tmp_path / f"{owner}.db", owner)[:1]
+        )
+    assert forked.genesis == other.genesis
 
 
 @pytest.mark.parametrize("spare", [0, 1, 2])
