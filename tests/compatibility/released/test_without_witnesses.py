@@ -1,4 +1,5 @@
-"""A network without witnesses that a release has continued keeps that release's first state.
+"""A network without witnesses that a release has continued keeps that release's first state, and
+a key that has forked in one goes on.
 
 ``write_without_witnesses.py`` describes the stores.
 """
@@ -14,16 +15,19 @@ from compatibility.released.contents import differences
 from compatibility.released.stores import (
     HERE,
     command,
+    load_store,
     named,
     read_json,
     record_and_replay,
     unpack_tar,
 )
+from compatibility.released.write import KEYS, READ_AT_S, clock_from, limit
 from compatibility.released.write_continued import NEW_MARKET
 from compatibility.released.write_without_witnesses import OWNERS, open_owner, positions, read
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER
 
 
 @pytest.fixture(params=sorted(HERE.glob("*/bazaar.tar.gz")), ids=named)
@@ -78,6 +82,35 @@ async def test_all_stores_meet_in_the_next_network_and_trade(recorded, tmp_path)
             for peer in peers.values():
                 assert differences(recorded["alice"]["positions"], positions(peer)) == []
                 assert [trade.quantity for trade in peer.trades(NEW_MARKET.symbol)] == [2]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("packed", sorted(HERE.glob("*/no-witnesses.db.gz")), ids=named)
+@virtual_time
+async def test_key_that_a_release_has_forked_goes_on_and_cancels_its_old_order(packed, tmp_path):
+    """Mallory has bid 100, and then both 101 and 102 at the next seq."""
+    released, network = load_store(packed, tmp_path), gb.MemoryNetwork(seed=1)
+    key = KEYS["mallory"]
+    options = {"store": tmp_path / "mallory.db", "clock": clock_from(READ_AT_S)}
+    async with released.opening(transport=network.transport("alice")) as alice:
+        trades = alice.trades("BTC-USD")
+        for prices in [100], [103]:  # the second start is from her own store
+            transport = network.transport("mallory")
+            opening = gb.open_peer(
+                alice.genesis, key, transport=transport, bootstrap=["alice"], **options
+            )
+            async with opening as mallory:
+                with trio.fail_after(60):
+                    await mallory.wait_until_caught_up()
+                    (old,) = mallory.orders()
+                    assert [old.price] == prices
+                    await mallory.submit(gb.CancelOrder(old.order_id))
+                    receipt = await mallory.submit(limit("buy", "103", "1"))
+                    await gb.wait_until_equal([alice, mallory])
+            assert receipt.order_id.seq >= FIRST_FURTHER_NUMBER
+            assert alice.order(old.order_id).state == "cancelled"
+        assert [proof.author for proof in alice.proofs()] == [key.peer_id]
+        assert alice.replica.head(key.peer_id).length == 1 and alice.trades("BTC-USD") == trades
 
 
 def test_frozen_networks_cover_both_closing_rules():
