@@ -427,7 +427,7 @@ async def test_peer_can_close_while_the_outcome_of_a_write_is_unknown() -> None:
     store.broken = False
     async with gb.open_peer(GENESIS, keypair(1), store=store) as alice:
         assert alice.entry_count == 1, "the restart finds the entry"
-        assert (await alice.submit(limit())).command_id.seq == 1
+        assert "/2 stored" in str(await alice.submit(limit())), "in a new log, for lack of a pen"
 
 
 class Broken(gb.MemoryStore):

@@ -114,6 +114,11 @@ def signed(outputs: Sequence[Output]) -> list[int]:
     ]
 
 
+def own_write(outputs: Sequence[Output]) -> Persist:
+    (persist,) = [item for item in outputs if isinstance(item, Persist) and item.write.signed]
+    return persist
+
+
 def refused(outputs: Sequence[Output]) -> list[type[GossipbookError]]:
     return [type(output.error) for output in outputs if isinstance(output, Refused)]
 
@@ -194,14 +199,14 @@ def test_stored_proof_of_own_fork_fails_submit_with_identity_forked() -> None:
 
 def test_failed_write_reuses_sequence_number_but_unknown_outcome_blocks_signing() -> None:
     peer = Peer(COMPLETE)
-    (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
+    persist = own_write(peer.submit(1))
     outputs = peer.handle(PersistUndecided(persist.token, "no answer"))
     assert refused(outputs) == [WriteUndecided]
     assert refused(peer.submit(2)) == [WriteUndecided], "nothing is signed meanwhile"
     peer.handle(PersistFailed(persist.token, "it was not there"))
     again = peer.submit(3)
     assert signed(again) == [5]
-    (persist,) = [output for output in again if isinstance(output, Persist)]
+    persist = own_write(again)
     outputs = peer.handle(PersistFailed(persist.token, "disk full"))
     assert refused(outputs) == [WriteRolledBack]
     assert signed(peer.submit(4)) == [5]
@@ -209,7 +214,7 @@ def test_failed_write_reuses_sequence_number_but_unknown_outcome_blocks_signing(
 
 def test_signing_resumes_once_a_write_with_unknown_outcome_succeeds() -> None:
     peer = Peer(COMPLETE)
-    (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
+    persist = own_write(peer.submit(1))
     peer.handle(PersistUndecided(persist.token, "no answer"))
     assert peer.protocol.replica.head(OWN.author).length == 5
     outputs = peer.handle(Persisted(persist.token))
@@ -236,7 +241,7 @@ def peer_with_conflicting_write() -> tuple[Peer, Persist]:
     """
     peer = Peer(COMPLETE)
     peer.handle(LinkUp(1, OTHER_PEER[0], None, False))
-    (persist,) = [output for output in peer.submit(1) if isinstance(output, Persist)]
+    persist = own_write(peer.submit(1))
     peer.receive(*signed_elsewhere(5, 2))
     assert peer.protocol.replica.head(OWN.author).length == 7
     peer.wait(100_000)
