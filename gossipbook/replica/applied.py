@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import MAX_SEQ
 from gossipbook.log.frontier import Frontier, Head, set_leaf
+from gossipbook.log_ids import LogId
 from gossipbook.merkle import hash_bytes
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.packed.late_changes import LateChanges
@@ -35,9 +35,9 @@ class AppliedFrontier:
 
     def __init__(
         self,
-        logs: Mapping[PeerId, AuthorLog],
+        logs: Mapping[LogId, AuthorLog],
         markets: Sequence[MarketProgress],
-        held_from: Mapping[PeerId, int],
+        held_from: Mapping[LogId, int],
     ) -> None:
         self._logs, self._markets = logs, markets
         self._lengths = lengths = dict(held_from)  # of the logs that are not simply applied
@@ -79,9 +79,9 @@ class MarketProgress:
             self.voiding.update(late.backlog.voids)
             for author, seq in late.backlog.first_seqs.items():
                 self.first_waiting[author] = min(seq, self.first_waiting.get(author, seq))
-        self._lengths: dict[PeerId, int] | None = None
+        self._lengths: dict[LogId, int] | None = None
 
-    def length_of(self, author: PeerId) -> int:
+    def length_of(self, author: LogId) -> int:
         """Return the seq after an author's last applied entry, or 0 if the market retains none."""
         if self._lengths is None:
             entries = (entry for entry in self._live.order if entry.seq != MAX_SEQ)
@@ -90,7 +90,7 @@ class MarketProgress:
             return self._lengths.get(author, 0)
         return self._late.history.segments.length_of(author)
 
-    def is_beyond(self, author: PeerId, length: int) -> bool:
+    def is_beyond(self, author: LogId, length: int) -> bool:
         """Return whether the books have an entry that is not among a log's first ``length``."""
         if author in self.voiding:
             return True
