@@ -126,7 +126,7 @@ class OrderVoided(GossipbookError):
 
 
 class OwnHeadUnconfirmed(GossipbookError):
-    """Nothing was signed, because no other peer has yet confirmed the length of this peer's log.
+    """Nothing was signed, because no other peer has yet reported this key's earlier orders.
 
     It is also raised if another process uses the key, or if the key has orders in a market whose
     listing this peer has not received yet. The message says whether to wait, or to stop a process.

@@ -38,7 +38,10 @@ def fork_seq(network_id: bytes, first: Header, second: Header) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class ForkProof:
-    """A portable proof that ``author`` signed two histories that differ at ``seq``."""
+    """A portable proof that ``key`` signed two versions of a log that differ at ``seq``.
+
+    ``author`` is that log's id: the key for its first log, and 38 bytes for a further one.
+    """
 
     author: LogId
     seq: int
