@@ -232,6 +232,47 @@ async def test_order_that_closes_in_skipped_history_gets_its_outcome(open_shop):
             assert bob.order(order_id).state == "filled"
 
 
+async def test_bill_counts_an_order_of_an_ended_log(open_shop):
+    async with open_shop() as shop:
+        await shop.continue_network()
+        bob = await shop.bob()
+        await shop.ann.place(ask(2))
+        with trio.fail_after(60):
+            bill = await bob.bill("TEA", end=1)
+        assert (bill.bought, bill.sold) == (1, 0)
+
+
+async def test_follower_is_told_how_many_entries_the_continuation_lacks(open_shop, caplog):
+    async with open_shop() as shop:
+        async with shop.visit(is_offline=True) as bob:
+            await bob.submit(bid(3))
+        await shop.continue_network()
+        await shop.bob()
+    (warning,) = [message for message in caplog.messages if "that this store held" in message]
+    assert warning.startswith("the new network lacks 1 entry")
+
+
+@pytest.mark.parametrize("is_left_out", [False, True])
+async def test_member_with_only_further_logs_can_be_retired(tmp_path, is_left_out):
+    keys = {name: gb.Keypair.from_seed(name.encode().ljust(32)) for name in ("ann", "bob")}
+    ann_id, bob_id = (key.peer_id for key in keys.values())
+    async with open_laptops(tmp_path, GENESIS.changed(members=[ann_id, bob_id])) as laptops:
+        ann = await laptops.start("ann", key=keys["ann"], alone=True)
+        bob = await laptops.start("bob", "ann", key=keys["bob"])
+        await bob.submit(bid(1))
+        await gb.wait_until_equal([ann, bob])
+        await laptops.stop("ann", "bob")
+        members = [ann_id] if is_left_out else [ann_id, bob_id]
+        terms = GENESIS.changed(members=members, witnesses=[ann_id])
+        laptops.genesis = gb.continue_network(tmp_path / "ann/db", tmp_path / "next", terms)
+        ann = await laptops.start("ann", key=keys["ann"], alone=True)
+        if not is_left_out:
+            await ann.approve(gb.Remove(bob_id))
+            await trio.sleep(5)
+            assert bids_at(ann) == []
+        assert ann.replica.is_retired(bob_id)
+
+
 async def test_tools_read_the_stores_before_and_after(open_shop, tmp_path):
     async with open_shop() as shop:
         await shop.ann.submit(ask(2))

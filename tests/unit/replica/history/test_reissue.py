@@ -7,10 +7,13 @@ from reference.authors import GENESIS, TestAuthor, at, buy, sell
 
 from gossipbook.book.payload import Cancellation, Replacement, decode_calls, encode_payload
 from gossipbook.continuation.migration import continue_store, follow
+from gossipbook.ledger.query import Origin
 from gossipbook.log_ids import numbered
+from gossipbook.replica.extension import Extension, MarketLedger
 from gossipbook.replica.history.reissue import ReissuedEntry, ReissueQueue
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState
+from gossipbook.replica.trade_sums import TradeTotals
 
 FOUNDER = TestAuthor(1).author
 TERMS = GENESIS.changed(witnesses=[FOUNDER])
@@ -156,6 +159,18 @@ def test_checkpoint_keeps_the_call_that_rests_and_not_its_repeat():
     calls = [story.write(log, buy(1), client_id=1) for log in (2, 1, 0)]
     story.continue_with(*calls)
     assert [call.seq for call in story.state.calls] == [cancel(calls[0]).target_seq]
+
+
+def test_equal_order_from_before_the_continuation_is_no_copy():
+    """The store follows late, and gets a checkpoint that has a ledger."""
+    story = Story()
+    sent, unsent = story.write(0, buy(1)), story.write(1, buy(1))
+    story.continue_with(sent)
+    origin = Origin(story.state.state(story.genesis).time_ms, story.state.latest_entry_ms)
+    totals = TradeTotals.beginning(story.genesis, 0, 0).encode()
+    ledgers = (MarketLedger(),) * 2
+    story.state = story.state.extended(Extension((), (), totals, origin, ledgers, level=2))
+    assert bids(story.run(story.follower(unsent))) == [1, 1]
 
 
 def test_equal_entries_of_one_store_all_count():
