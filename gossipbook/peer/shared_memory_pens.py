@@ -14,7 +14,7 @@ from pathlib import Path
 
 SHARED_MEMORY = "/dev/shm"
 MAX_PENS = 4_096
-"""Beyond this number, the older half is dropped. Nobody takes the pen of a key that is discarded."""
+"""Beyond this number, the older half is dropped. Nobody takes the pen of a discarded key."""
 
 
 class SharedMemoryPens:

@@ -19,7 +19,7 @@ from gossipbook.signing.round_cap import may_have_been_capped
 
 
 class OwnCalls:
-    """One author's ``submit`` calls, indexed by client id. The calls are read from the author's logs
+    """One author's ``submit`` calls, indexed by client id. The calls are read from its logs
     and from the oldest retained checkpoint.
 
     Each lookup first indexes the entries that were appended since the previous lookup. The

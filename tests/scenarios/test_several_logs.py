@@ -151,6 +151,20 @@ async def test_lost_store_reads_all_its_logs_before_it_answers(tmp_path, monkeyp
         assert bids_at(bob) == []
 
 
+async def test_cancel_orders_covers_a_filled_order_of_another_log_once(tmp_path):
+    async with open_laptops(tmp_path) as laptops:
+        bob = await laptops.start("bob")
+        await bob.submit(ask(1))
+        filled = await visit(laptops, "ann", 1, "bob")
+        for _ in range(2):  # the second process reads the cancel before the order
+            laptops.reboot()
+            ann = await laptops.start("ann", "bob")
+            assert await ann.cancel_orders() == []
+            await laptops.stop("ann")
+        cancels = [record.command for record in bob.commands("TEA")][2:]
+        assert cancels == [gb.CancelOrder(filled)]
+
+
 async def test_intact_store_orders_alone_after_ten_seconds(tmp_path):
     async with open_laptops(tmp_path) as laptops:
         await laptops.start("bob")
