@@ -226,7 +226,7 @@ class Packer:
 
     def _holds_own_entries(self, late: LateChanges) -> bool:
         """Return whether a backlog has entries that must never wait, as after a recovery."""
-        return self._deferrals.writer in map(key_of_log, late.backlog.first_seqs)
+        return any(key_of_log(log) == self._deferrals.writer for log in late.backlog.first_seqs)
 
     def step(self, moment: Moment) -> list[Update]:
         """Advance one running replay by a short step. The markets take turns."""
