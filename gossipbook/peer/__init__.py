@@ -16,7 +16,7 @@ Modules, in reading order::
     bills                       billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py
-    keys and their stores       key_file.py, reused_keys.py
+    keys and their stores       key_file.py, reused_keys.py, shared_memory_pens.py
     stores with a cache         cached_start.py
     stores of older releases    legacy_stores.py
 """
