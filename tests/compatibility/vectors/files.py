@@ -22,6 +22,7 @@ REJECTIONS = {
     "market-closed": 24,
     "insufficient-funds": 25,
     "too-many-orders": 26,
+    "repeated": 27,
 }
 
 

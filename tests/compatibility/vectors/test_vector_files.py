@@ -79,9 +79,13 @@ def replayed(case: dict[str, Any]) -> Replica:
     replica = Replica(genesis)
     for revision in case["revisions"]:
         revise(replica, Market.read(cbor2.loads(bytes.fromhex(revision))))
-    authors = {name: TestAuthor(number, genesis) for name, number in KEY_NUMBERS.items()}
+    authors: dict[tuple[str, int | None], TestAuthor] = {}
     for fields in case["entries"]:
-        author, payload = authors[fields["author"]], bytes.fromhex(fields["payload"])
+        name, tag = fields["author"], fields.get("tag")
+        if (name, tag) not in authors:
+            first = TestAuthor(KEY_NUMBERS[name], genesis)
+            authors[name, tag] = first if tag is None else first.further(tag - 2**44)
+        author, payload = authors[name, tag], bytes.fromhex(fields["payload"])
         entry = author.write(hlc=int(fields["hlc"]), kind=fields["kind"], payload=payload)
         assert entry.seq == fields["seq"]
         assert replica.add([entry], local_ms=LATER_MS).invalid is None

@@ -1,21 +1,25 @@
 // Matching and the book root: wire.md sections 4 and 12.
 import { EMPTY, H, hex, join, max, merkle, min, pack, split, unhex, ZERO } from "./codec.mjs";
-import { BUY, CANCEL, FOK, GTC, POST, parse, REPLACE, SELL } from "./payload.mjs";
+import { keyOf, numberOf, tagOf } from "./logs.mjs";
+import { BUY, CANCEL, FOK, GTC, identity, POST, parse, REPLACE, SELL } from "./payload.mjs";
 
 const [CANCELS_RESTING, CANCELS_INCOMING] = [1n, 2n]; // the bits of a self-trade policy
 const [ACCEPTED, CANCELLED, KEPT, REQUEUED, REDUCED_TO_ZERO] = [0, 1, 2, 3, 4];
 const [UNFILLABLE, WOULD_TRADE, NOT_EARLIER, WAS_FILLED, WAS_CANCELLED] = [16, 17, 18, 19, 20];
-const [UNKNOWN, EXPIRED, CLOSED, NO_FUNDS, TOO_MANY] = [21, 22, 24, 25, 26];
+const [UNKNOWN, EXPIRED, CLOSED, NO_FUNDS, TOO_MANY, REPEATED] = [21, 22, 24, 25, 26, 27];
 const SUM_WIDTHS = [8, 8, 8, 16, 32, 16];
 
 const crosses = (taker, maker) =>
   !taker.price || (taker.side === BUY ? maker.price <= taker.price : maker.price >= taker.price);
 const reserves = (order) => (order.side === BUY ? order.price * order.lots : order.lots);
+const idOf = ({ author, seq, index }) => `${author}/${seq}/${index}`;
 const sum = (list) => list.reduce((a, b) => a + b, 0n);
 
 class Market {
   sides = [[], []]; // resting orders, best first
   orders = new Map(); // every accepted order
+  earliest = new Map(); // of the equal commands, by their identity
+  originals = new Map(); // of the orders that were rejected as repeats
   outcomes = [];
   trades = [];
   cancelledLots = 0n;
@@ -39,9 +43,24 @@ class Market {
   }
 
   decide(command, time) {
+    if (command.type !== CANCEL && command.call.clientId && this.isRepeat(command)) return REPEATED;
     const isClosed = time < this.opens || (this.closes && time >= this.closes);
     if (isClosed && command.type !== CANCEL) return CLOSED;
     return command.type < CANCEL ? this.place({ ...command }, time) : this.change(command, time);
+  }
+
+  isRepeat(command) {
+    const name = identity(command, command.type === REPLACE && this.target(command));
+    if (!this.earliest.has(name)) this.earliest.set(name, command);
+    const original = this.earliest.get(name);
+    if (tagOf(original.seq) === tagOf(command.seq)) return false;
+    if (command.type !== REPLACE) this.originals.set(command.id, original);
+    return true;
+  }
+
+  target({ author, targetSeq, targetIndex }) {
+    const named = { author, seq: targetSeq, index: targetIndex };
+    return this.originals.get(idOf(named)) ?? named;
   }
 
   place(order, time) {
@@ -64,13 +83,14 @@ class Market {
     return ACCEPTED;
   }
 
-  change(
-    { type, author, seq, index, targetSeq, targetIndex, price, lots, reduceBy, expires },
-    time,
-  ) {
-    if (targetSeq > seq || (targetSeq === seq && targetIndex >= index)) return NOT_EARLIER;
-    const order = this.orders.get(`${author}/${targetSeq}/${targetIndex}`);
-    if (!order) return UNKNOWN;
+  change(command, time) {
+    const { type, seq, index, price, lots, reduceBy, expires } = command;
+    const target = this.target(command);
+    const order = this.orders.get(idOf(target));
+    if (!order) {
+      const isBelow = target.seq < seq || (target.seq === seq && target.index < index);
+      return !isBelow && [0n, tagOf(target.seq)].includes(tagOf(seq)) ? NOT_EARLIER : UNKNOWN;
+    }
     if (!order.lots) return order.cancelled ? WAS_CANCELLED : WAS_FILLED;
     if (type !== REPLACE) return this.cancel(order, CANCELLED);
     const next = {
@@ -233,13 +253,13 @@ function sideRoot(orders) {
 export function replay(genesis, entries) {
   const markets = genesis.markets.map((fields) => new Market(fields));
   for (const entry of entries.filter(({ kind }) => kind === 0n)) {
-    const [author, seq] = [hex(entry.author), entry.seq];
+    const [author, seq] = [hex(keyOf(entry.author)), numberOf(entry.author, entry.seq)];
     entry.commands ??= parse(entry.payload, markets.length).map((c, index) => ({
       ...c,
       author,
       seq,
       index,
-      id: `${author}/${seq}/${index}`,
+      id: idOf({ author, seq, index }),
     }));
     for (const command of entry.commands)
       markets[command.market].apply(command, entry.effective >> 16n);

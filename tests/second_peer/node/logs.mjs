@@ -19,6 +19,24 @@ import {
 export const NEVER = 2n ** 64n - 1n;
 const signed = (id) => join("gossipbook/1 entry signature\0", id);
 
+const FULL = 2n ** 18n - 1n; // the greatest length of a further log
+const isTag = (tag) => tag >= 2n ** 44n && tag <= 2n ** 45n - 2n;
+const tagIn = (log) => (log.length === 38 ? BigInt(log.readUIntLE(0, 6)) : 0n);
+
+export const keyOf = (log) => log.subarray(-32);
+export const numberOf = (log, seq) => (tagIn(log) << 18n) + BigInt(seq);
+/** The tag of the log that has this number; 0 for the first log. */
+export const tagOf = (number) => (isTag(number >> 18n) ? number >> 18n : 0n);
+export const logId = (key, tag) => (tag ? join(pack(tag, 6).reverse(), key) : key);
+
+/** A place in a log, as head records and ranges begin. */
+export const packPlace = (log, seq) => join(keyOf(log), pack(numberOf(log, seq), 8));
+
+export function readPlace(record) {
+  const number = record.readBigUInt64BE(32);
+  return [logId(record.subarray(0, 32), tagOf(number)), number - (tagOf(number) << 18n)];
+}
+
 export function encodeRun(entries) {
   const [{ author, seq, prev }] = entries;
   return encode([
@@ -67,10 +85,10 @@ export class Logs {
     };
   }
 
-  sign(key, hlc, payload) {
-    const { entries } = this.of(key.id);
+  sign(key, tag, hlc, payload) {
+    const { author, entries } = this.of(logId(key.id, tag));
     const entry = this.entry(
-      key.id,
+      author,
       BigInt(entries.length),
       entries.at(-1)?.id ?? ZERO,
       hlc,
@@ -96,14 +114,19 @@ export class Logs {
     const log = this.of(entry.author);
     const [before, same] = [log.entries[entry.seq - 1n], log.entries[entry.seq]];
     if (entry.seq > log.entries.length || same?.id.equals(entry.id)) return;
-    need(verify(entry.author, signed(entry.id), entry.signature), "a bad signature");
+    need(verify(keyOf(entry.author), signed(entry.id), entry.signature), "a bad signature");
     need(
       entry.kind <= 1n &&
         entry.hlc >> 16n >= start &&
         entry.prev.equals(ZERO) === (entry.seq === 0n),
       "a bad header",
     );
-    need(members.length === 0 || members.some((key) => key.equals(entry.author)), "not a member");
+    need(
+      entry.author.length === 32 || (isTag(tagIn(entry.author)) && entry.seq < FULL),
+      "a bad log",
+    );
+    const signer = keyOf(entry.author);
+    need(members.length === 0 || members.some((key) => key.equals(signer)), "not a member");
     const rival = before && !before.id.equals(entry.prev) ? before : same;
     if (rival)
       this.addProof(encode([rival.header, rival.signature, entry.header, entry.signature]));
@@ -120,7 +143,7 @@ export class Logs {
     const headers = split(decode(proof), 2).map(([header, signature]) => {
       const [, author, seq, prev] = decode(header);
       const id = H("entry", this.genesis.id, header);
-      need(verify(author, signed(id), signature), "a bad signature");
+      need(verify(keyOf(author), signed(id), signature), "a bad signature");
       return { author, seq, prev, id };
     });
     const [a, b] = headers.sort((x, y) => ascending(x.seq, y.seq));
@@ -138,7 +161,7 @@ export class Logs {
   /** The head record of a log's entries whose effective timestamp is below `end`. */
   head({ author, entries, forkedAt }, end = NEVER) {
     const last = entries.findLastIndex((entry) => entry.effective < end);
-    return join(author, pack(last + 1, 8), entries[last]?.id ?? ZERO, pack(forkedAt, 8));
+    return join(packPlace(author, last + 1), entries[last]?.id ?? ZERO, pack(forkedAt, 8));
   }
 
   heads(end = NEVER) {
@@ -149,7 +172,21 @@ export class Logs {
   }
 
   root(end) {
-    return merkle(this.heads(end).map((head) => [hex(head.subarray(0, 32)), H("head", head)]));
+    const leaf = (head) => [hex(readPlace(head)[0].subarray(0, 32)), H("head", head)];
+    return merkle(this.heads(end).map(leaf));
+  }
+
+  /** The fields of a YourHead for this key. */
+  yourHead(key) {
+    const first = this.of(key);
+    const own = [...this.logs.values()].filter(
+      (log) => keyOf(log.author).equals(key) && log.entries.length,
+    );
+    const further = own
+      .filter((log) => log !== first)
+      .sort((a, b) => ascending(b.entries.at(-1).effective, a.entries.at(-1).effective));
+    const heads = join([first, ...further.slice(0, 32)].map((log) => this.head(log)));
+    return further.length > 32 ? [heads, own.flatMap((log) => log.entries).length] : [heads];
   }
 
   merged(end = NEVER) {
@@ -157,7 +194,10 @@ export class Logs {
       log.entries.filter((entry) => entry.effective < end),
     );
     return entries.sort(
-      (a, b) => ascending(a.effective, b.effective) || a.author.compare(b.author),
+      (a, b) =>
+        ascending(a.effective, b.effective) ||
+        keyOf(a.author).compare(keyOf(b.author)) ||
+        ascending(numberOf(a.author, a.seq), numberOf(b.author, b.seq)),
     );
   }
 }

@@ -20,9 +20,10 @@ const requests = {
   hangUp() {
     for (const link of peer.links) link.socket.destroy();
   },
-  submit({ payload, seed = process.argv[3], hlc }) {
+  submit({ payload, seed = process.argv[3], tag, hlc }) {
     keys[seed] ??= keypair(unhex(seed));
-    peer.submit(encode(integers(payload)), { key: keys[seed], hlc: integers(hlc) });
+    const options = { key: keys[seed], tag: integers(tag), hlc: integers(hlc) };
+    peer.submit(encode(integers(payload)), options);
   },
   books() {
     const { root, markets } = peer.books();

@@ -1,5 +1,5 @@
 // The commands of a payload: wire.md section 4.
-import { decode, need } from "./codec.mjs";
+import { decode, H, hex, join, need, pack, unhex } from "./codec.mjs";
 
 export const [LIMIT, MARKET, CANCEL, REPLACE] = [0n, 1n, 2n, 3n];
 export const [BUY, SELL] = [0n, 1n];
@@ -9,13 +9,18 @@ export const [GTC, IOC, FOK, POST] = [0n, 1n, 2n, 3n];
 export function parse(payload, markets) {
   try {
     const items = decode(payload);
-    let clientId = 0n;
+    const commands = [];
+    let call = { clientId: 0n, commands: [] };
     for (const [i, item] of items.entries()) {
-      if (Array.isArray(item)) continue;
-      need(typeof item === "bigint" && item !== clientId && Array.isArray(items[i + 1]));
-      clientId = item;
+      if (Array.isArray(item)) {
+        const command = { ...parseCommand(item, markets), call, position: call.commands.length };
+        call.commands.push(command);
+        commands.push(command);
+        continue;
+      }
+      need(typeof item === "bigint" && item !== call.clientId && Array.isArray(items[i + 1]));
+      call = { clientId: item, commands: [] };
     }
-    const commands = items.filter(Array.isArray).map((item) => parseCommand(item, markets));
     return commands.length <= 256 ? commands : [];
   } catch {
     return [];
@@ -38,4 +43,20 @@ function parseCommand(item, markets) {
       ((price || lots || reduceBy || expires) && !(lots && reduceBy) && expires !== 0n),
   );
   return { item, type, market, targetSeq, targetIndex, price, lots, reduceBy, expires };
+}
+
+function terms({ type, market, side, price, lots, tif, reduceBy }) {
+  let fields = [0, market, side, price ?? 0, lots, tif];
+  if (type === CANCEL) fields = [2, market, 0, 0, 0, 0];
+  if (type === REPLACE) fields = [3, market, price, lots, reduceBy, 0];
+  return join(fields.map((field, i) => pack(field, i ? 8 : 1)));
+}
+
+/** What equal orders, or equal replaces of this target, have in common. */
+export function identity({ type, author, call, position }, target) {
+  call.hash ??= H("call", unhex(author), pack(call.clientId, 8), call.commands.map(terms));
+  let fingerprint = pack((call.hash.readBigUInt64BE() + BigInt(position)) % 2n ** 64n, 8);
+  if (type === REPLACE)
+    fingerprint = H("call target", fingerprint, pack(target.seq, 8), pack(target.index, 8));
+  return `${author}/${call.clientId}/${hex(fingerprint.subarray(0, 8))}`;
 }

@@ -1,9 +1,9 @@
-// Gossip without witnesses, for up to 1,000 authors: wire.md sections 3 and 9.
+// Gossip without witnesses, for up to 1,000 logs: wire.md sections 3 and 9.
 // It is for tests only: it stores and forwards nothing, leaves bisection to the other side, and has
 // no double-sign check or rate limits.
 import { replay } from "./book.mjs";
 import { decode, H, hex, join, max, min, need, pack, split, unhex } from "./codec.mjs";
-import { encodeRun, Logs } from "./logs.mjs";
+import { encodeRun, Logs, packPlace, readPlace } from "./logs.mjs";
 
 const KINDS =
   "News GetEntries Compare AllHeads GetHeads GetIds Ids ForkProofs Ping Pong Peers Goodbye YourHead".split(
@@ -41,13 +41,13 @@ export class Peer {
     return this.cache;
   }
 
-  /** Sign and push a payload. A test may choose the key and the timestamp. */
-  submit(payload, { key = this.key, hlc } = {}) {
+  /** Sign and push a payload. A test may choose the key, the tag of its log, and the timestamp. */
+  submit(payload, { key = this.key, tag, hlc } = {}) {
     hlc ??= max(
       now() << 16n,
       (this.logs.merged((now() + 251n) << 16n).at(-1)?.effective ?? 0n) + 1n,
     );
-    const entry = this.logs.sign(key, hlc, payload);
+    const entry = this.logs.sign(key, tag, hlc, payload);
     this.logs.add(entry);
     for (const link of this.links) link.send(KIND.News, 0, join(), encodeRun([entry]));
   }
@@ -66,7 +66,7 @@ export class Peer {
   }
 
   greet(link) {
-    link.send(KIND.YourHead, this.logs.head(this.logs.of(link.id)));
+    link.send(KIND.YourHead, ...this.logs.yourHead(link.id));
     this.tick(link);
   }
 
@@ -109,16 +109,17 @@ export class Peer {
 
   onAllHeads(link, heads) {
     for (const head of split(heads, 80)) {
-      const log = this.logs.of(head.subarray(0, 32));
-      const missing = min(head.readBigUInt64BE(32), log.forkedAt) - BigInt(log.entries.length);
+      const [author, length] = readPlace(head);
+      const log = this.logs.of(author);
+      const missing = min(length, log.forkedAt) - BigInt(log.entries.length);
       if (missing > 0)
-        link.send(KIND.GetEntries, join(log.author, pack(log.entries.length, 8), pack(missing, 4)));
+        link.send(KIND.GetEntries, join(packPlace(author, log.entries.length), pack(missing, 4)));
       if (head.readBigUInt64BE(72) > log.forkedAt) link.send(KIND.ForkProofs, log.proof);
     }
   }
 
-  onYourHead(link, head) {
-    this.onAllHeads(link, head);
+  onYourHead(link, heads) {
+    this.onAllHeads(link, heads);
   }
 
   onNews(link, _flags, heads, ...runs) {
@@ -128,10 +129,9 @@ export class Peer {
 
   onGetEntries(link, ranges) {
     for (const range of split(ranges, 44)) {
-      const first = Number(range.readBigUInt64BE(32));
-      const wanted = this.logs
-        .of(range.subarray(0, 32))
-        .entries.slice(first, first + range.readUInt32BE(40));
+      const [author, seq] = readPlace(range);
+      const first = Number(seq);
+      const wanted = this.logs.of(author).entries.slice(first, first + range.readUInt32BE(40));
       while (wanted.length) {
         let [count, size] = [0, 0];
         while (count < wanted.length && size < 32768) size += 80 + wanted[count++].payload.length;

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import fs from "node:fs";
 import { replay } from "./book.mjs";
 import { hex, toJson, unhex, verify } from "./codec.mjs";
-import { Logs } from "./logs.mjs";
+import { Logs, logId } from "./logs.mjs";
 import { parse } from "./payload.mjs";
 import { readGenesis } from "./peer.mjs";
 
@@ -20,9 +20,9 @@ const names = Object.fromEntries(Object.entries(matching.keys).map(([name, key])
 for (const vector of matching.cases) {
   if (vector.revisions.length) continue; // they need witnesses
   const logs = new Logs(readGenesis(unhex(vector.genesis)));
-  for (const { author, seq, hlc, kind, payload } of vector.entries) {
+  for (const { author, tag, seq, hlc, kind, payload } of vector.entries) {
     logs.append({
-      author: unhex(matching.keys[author]),
+      author: logId(unhex(matching.keys[author]), tag),
       seq: BigInt(seq),
       hlc: BigInt(hlc),
       kind: BigInt(kind),
