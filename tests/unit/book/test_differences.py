@@ -43,6 +43,7 @@ def draw_command(random, seq, *, is_timed):
         "target_seq": [seq, *[max(0, seq - back) for back in (2, 2, 4, 6)]],
         "target_index": [0],
         "reduce_by": [0, 0, 1],
+        "call_id": [0],  # the campaign `repeats` compares the updates of several logs
     }
     kind = random.choice([*get_args(Instruction), Replacement, *[Placement] * 3])
     if random.random() < 0.03:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from reference.authors import buy, sell
 
+from gossipbook.book.handoff import Past
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import POST_ONLY
 from gossipbook.book.payload import Cancellation, Replacement
@@ -193,3 +194,27 @@ def test_calls_of_first_logs_are_not_recorded_until_a_further_log_makes_one():
     book.call(FIRST, 7, buy(5))
     book.call(SECOND, 0, buy(5))
     assert not book.engine._calls.firsts
+
+
+def test_original_in_the_past_precedes_an_equal_call_that_the_engine_has_applied():
+    book = Book()
+    book.engine.follow(Past(first_call=lambda key, call_id: (ANN, FIRST, 0)))
+    book.call(FIRST + 1, 7, buy(5))
+    book.call(SECOND, 7, buy(5))
+    assert book.engine.original_of((ANN, SECOND, 0)) == (ANN, FIRST, 0)
+
+
+def test_repeated_replacement_is_no_name_for_the_first():
+    book = Book()
+    book.call(FIRST, 0, buy(5, 9))
+    assert [book.call(log + 1, 7, reduce(FIRST)) for log in (FIRST, SECOND)][1] == ["repeated"]
+    assert book.engine.original_of((ANN, SECOND + 1, 0)) == (ANN, SECOND + 1, 0)
+
+
+def test_original_is_the_taker_if_a_replacement_of_its_repeat_trades():
+    book = Book()
+    book.call(FIRST, 0, sell(6), author=BOB)
+    book.call(FIRST, 7, buy(5))
+    book.call(SECOND, 7, buy(5))
+    book.call(SECOND + 1, 0, Replacement(0, SECOND, 0, price=6, quantity=0, reduce_by=0))
+    assert [trade.taker.seq for trade in book.engine.trades()] == [FIRST]

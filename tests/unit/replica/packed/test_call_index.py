@@ -118,3 +118,24 @@ def test_colliding_hashes_of_two_client_ids_make_no_repeat(old, trades_between):
         old.write(log, buy(6), client_id=8)
         assert reason_of(old, log) is None
         old.check()
+
+
+def test_colliding_hashes_of_two_keys_make_no_repeat(old):
+    log = old.owner.further(1)
+    with patch("gossipbook.book.repeats._hash", return_value=1):
+        old.write(old.bot, buy(5), client_id=8)
+        old.write(old.owner, buy(5), client_id=9)
+        old.trade(6)
+        old.write(log, buy(5), client_id=8)
+    segment = old.history.segments.with_command((old.bot.author, 40, 0))
+    assert segment.first_call(old.bot.author, 8 << 64 | 1) is not None
+    assert segment.first_call(old.owner.author, 8 << 64 | 1) is None
+    assert reason_of(old, log) is None
+
+
+def test_replay_leaves_the_index_of_the_old_segments_unchanged():
+    old, _ = with_falling_ids(40)
+    index = old.history.segments._call_index
+    count = index.segment_count
+    deque(old.history.segments.prefix(1), maxlen=0)
+    assert index.segment_count == count > 1
