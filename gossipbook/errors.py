@@ -94,7 +94,7 @@ class IdentityForked(GossipbookError):
     """This key has signed two different entries with the same sequence number (equivocation).
 
     The key cannot submit any more commands. Either another process uses it, or an old backup of the
-    store was restored and written to.
+    store was restored and written to. Only a network with witnesses bars a key.
     """
 
 

@@ -20,6 +20,7 @@ from gossipbook.framework.events import ClockSkew, describe_offset
 from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US, hlc_milliseconds
+from gossipbook.log_ids import key_of_log
 from gossipbook.peer_view import PeerView
 
 MAX_UNLINKED_AUTHORS = 256
@@ -130,7 +131,8 @@ def _leads_of_held_logs(peer: PeerView) -> Iterator[tuple[int, PeerId]]:
         return
     linked = set(protocol.linked_peers)
     reach_us = max(_latest_lead_us(peer, link.clock.offset_us or 0) for link in protocol.links)
-    for author in {*islice(held, MAX_UNLINKED_AUTHORS), *filter(held.__contains__, linked)}:
+    of_links = [log for log in held if key_of_log(log) in linked]
+    for author in {*islice(held, MAX_UNLINKED_AUTHORS), *of_links}:
         last = replica.logs[author].entries[-1]
         lead_us = (hlc_milliseconds(last.effective_hlc) - protocol.present_ms) * 1_000
         if last.key in linked or lead_us <= reach_us:

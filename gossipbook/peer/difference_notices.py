@@ -24,9 +24,9 @@ from typing import NamedTuple
 import trio
 
 from gossipbook.framework.events import CORRUPT_COPY
-from gossipbook.log_ids import key_of_log
+from gossipbook.log_ids import LogId, key_of_log
 from gossipbook.overlay.link import Link
-from gossipbook.overlay.remote_log import NO_LOG
+from gossipbook.overlay.remote_log import RemoteLog
 from gossipbook.peer import inspection
 from gossipbook.peer.clock_faults import clock_fault, own_skew
 from gossipbook.peer.peer import Peer
@@ -130,10 +130,11 @@ class DifferenceNotices:
         protocol, delivery = self._protocol, self._protocol.replica.delivery
         if not (protocol.caught_up and delivery.held_authors):
             return None
-        for author in protocol.linked_peers:
-            waiting = delivery.first_waiting(author)
+        linked = set(protocol.linked_peers)
+        for log in sorted(log for log in delivery.held_authors if key_of_log(log) in linked):
+            waiting = delivery.first_waiting(log)
             if missing := delivery.missing_dependencies(waiting):
-                name = self._peer.name_of(author)
+                name = self._peer.name_of(key_of_log(log))
                 other = self._peer.name_of(key_of_log(min(missing)))
                 text = (
                     f"orders of {name} are held back, because they follow orders of {other} that "
@@ -163,23 +164,27 @@ class DifferenceNotices:
 
     def _withheld(self) -> Difference | None:
         """A peer catches up without a link that does not deliver, if another one does."""
-        replica, timing = self._protocol.replica, self._timings.get(Kind.UNDELIVERED)
         for link in self._protocol.links:
-            author, theirs = link.peer_id, link.logs.get(link.peer_id, NO_LOG)
-            log = replica.logs.get(author)
-            has_ended = log is not None and (log.is_closed or log.forked_at is not None)
-            if has_ended or not replica.may_write(author):
+            if not self._protocol.replica.may_write(link.peer_id):
                 continue
-            length = replica.head(author).length
-            # Failed requests discard a claim until the link repeats it.
-            was_missing = timing is not None and timing.subject == (author, length)
-            if theirs.reported > length or (theirs.is_discarded and was_missing):
-                text = (
-                    f"{self._peer.name_of(author)} has announced orders, but does not deliver "
-                    "them: check that peer's connection"
-                )
-                return Difference(Kind.UNDELIVERED, text, subject=(author, length))
+            for log, theirs in link.logs.items():
+                if key_of_log(log) == link.peer_id and self._is_withheld(log, theirs):
+                    text = (
+                        f"{self._peer.name_of(link.peer_id)} has announced orders, but does not "
+                        "deliver them: check that peer's connection"
+                    )
+                    subject = log, self._protocol.replica.head(log).length
+                    return Difference(Kind.UNDELIVERED, text, subject=subject)
         return None
+
+    def _is_withheld(self, log_id: LogId, theirs: RemoteLog) -> bool:
+        replica, timing = self._protocol.replica, self._timings.get(Kind.UNDELIVERED)
+        log, length = replica.logs.get(log_id), replica.head(log_id).length
+        if log is not None and (log.is_closed or log.forked_at is not None):
+            return False
+        # Failed requests discard a claim until the link repeats it.
+        was_missing = timing is not None and timing.subject == (log_id, length)
+        return theirs.reported > length or (theirs.is_discarded and was_missing)
 
     def _dispute(self) -> Difference | None:
         divergences = self._protocol.divergences

@@ -122,6 +122,11 @@ class KeyLogs:
 
     # ---------------------------------------------------------------- overlaps
 
+    @property
+    def overlapping_count(self) -> int:
+        """The number of keys in whose logs a search has found an overlap."""
+        return sum(1 for record in self._keys.values() if record.overlapping)
+
     def take_overlaps(self) -> list[Overlap]:
         """Return the earliest new overlap of each key that has any."""
         keys, self.unsearched = self.unsearched, {}

@@ -185,7 +185,8 @@ KEYS = {
     "PeerStatistics": "entries held_back_entries authors trades busted_trades applied_commands "
     "undone_commands deepest_undo latest_undo undo_depths fork_proofs divergences links caught_up "
     "queued_submits queue_drops commits commit_times_s gossip seals unsealed_entries final_trades "
-    "finality_stalled unsigned_checkpoints guests tunnels relayed_tunnels relayed_bytes",
+    "finality_stalled unsigned_checkpoints guests tunnels relayed_tunnels relayed_bytes "
+    "overlapping_authors",
     "PeerUp": "type peer_id",
     "Proposal": "change approved_by missing",
     "Reachability": "address reached_from reached_at",
@@ -247,7 +248,7 @@ def test_book_has_its_levels_orders_and_root() -> None:
 
 def test_fork_proof_can_be_decoded_from_its_form() -> None:
     proof = gb.ForkProof(ANN, 3, _header(ANN, b"a"), _header(ANN, b"b"))
-    assert checked(proof) == {"author": A, "seq": 3, "encoded": proof.encode().hex()}
+    assert checked(proof) == {"author": A, "log": A, "seq": 3, "encoded": proof.encode().hex()}
 
 
 PROPERTIES_WITHOUT_FORM = {"replica", "running"}

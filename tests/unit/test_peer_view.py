@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import pickle
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import FrozenInstanceError
 from typing import Any
 
@@ -13,12 +14,15 @@ import trio
 from reference.authors import GENESIS as AUTHORS_GENESIS
 from reference.authors import START_MS, TestAuthor, at
 from support.scenario import GENESIS, cluster_of, limit
+from support.several_logs import ann_after_lost_stores, bid
+from support.tiny_windows import tiny_windows
 from support.trio_peers import keypair, linked_peers, raw_connection, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.log.entry import encode_run
+from gossipbook.market_data.columns import columns
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.remote_log import remote_log
 from gossipbook.peer_view import (
@@ -389,3 +393,33 @@ def test_position_and_available_take_a_name_or_a_hex_id_and_refuse_anything_else
         for read in (reader.position, reader.available):
             with pytest.raises(gb.UsageError, match=r"unknown member|invalid author="):
                 read("ONE", wrong)
+
+
+@virtual_time
+@pytest.mark.parametrize("is_packed", [False, True])
+async def test_newest_orders_of_several_logs_are_those_with_the_latest_times(is_packed) -> None:
+    runs = [[price, price + 1] for price in range(10, 30, 2)]
+    with tiny_windows() if is_packed else nullcontext():
+        async with ann_after_lost_stores(*runs) as (ann, bob):
+            assert [order.price for order in ann.orders(last=3)] == [27, 28, 29]
+            for _ in range(30):  # so that all her orders are carried into a later segment
+                await bob.submit(bid(1))
+                await trio.sleep(1)
+            await bob.submit(gb.MarketOrder("TEA", "sell", quantity=20))
+            await gb.wait_until_equal([ann, bob])
+            for last in 1, 3, 20:
+                closed = ann.orders(closed=True, last=last)
+                assert [order.price for order in closed] == [*range(30 - last, 30)]
+            assert [fill.price for fill in ann.fills("TEA", last=2)] == [11, 10]
+            assert ann.position("TEA").quantity == 20
+            assert ann.statistics().authors == 2
+
+
+@virtual_time
+async def test_long_numbers_stay_text_in_json_and_columns() -> None:
+    async with ann_after_lost_stores([10]) as (ann, _):
+        (order,) = ann.orders()
+        assert order.order_id.seq > 2**53
+        text = str(order.order_id)
+        assert gb.to_jsonable(order)["order_id"] == columns([order])["order_id"][0] == text
+        assert gb.to_jsonable(order.order_id.seq) == str(order.order_id.seq)

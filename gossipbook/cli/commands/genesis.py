@@ -70,14 +70,15 @@ def describe_start(network: gb.Genesis, path: Path) -> str:
             f"  gossipbook peer ann --network {path} {addresses}\n"
             "The first start creates ann.key and ann.db. The first peer omits --join."
         )
-    return (
+    start = (
         f"Give {path} to every participant; each of them then runs\n"
         "  gossipbook keygen me.key          (once, unless there is a key already)\n"
         f"  gossipbook peer --network {path} --key me.key --store me.db {addresses}\n"
-        "The first peer omits --join, and can trade once another has linked to it.\n"
-        f"{ALONE_RULE}\n"
-        "After a lost store, start with --rejoin."
+        "The first peer omits --join, and can trade once another has linked to it."
     )
+    if not network.witnesses:
+        return start
+    return f"{start}\n{ALONE_RULE}\nAfter a lost store, start with --rejoin."
 
 
 def describe_finality(network: gb.Genesis) -> list[str]:

@@ -99,6 +99,7 @@ def backup(store: str, folder: Path) -> None:
 
     The peer may be running. The copy holds every final trade that the store has at this moment. A
     peer that is started from the copy signs nothing until another peer has confirmed its log.
+    Without witnesses, --alone safely skips that wait.
 
     Exits with 1, and makes no backup, if the store or its ledger is corrupt.
     """

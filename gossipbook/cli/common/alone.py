@@ -1,4 +1,4 @@
-"""The one rule for `--alone`, which the commands and the manual state in the same words."""
+"""The one rule for `--alone` with witnesses, which commands and manual state in the same words."""
 
 ALONE_RULE = (
     "Use --alone only if the peer must sign before any other can confirm its log, and its "

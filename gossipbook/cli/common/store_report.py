@@ -9,6 +9,7 @@ import click
 import gossipbook as gb
 from gossipbook.book.snapshot import decode_market
 from gossipbook.cli.common.output import print_lines, table
+from gossipbook.log_ids import key_of_log
 from gossipbook.peer import inspection
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.services.json_fields import pick
@@ -25,10 +26,12 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
             "again.\n`gossipbook record` exports the parts that can be replayed."
         )
     if problems:
+        signing = "The peer signs nothing until its own log is complete."
+        if not peer.genesis.witnesses:
+            signing = "It can sign again once another peer has linked."
         return (
             "The store is corrupt. When its peer starts, the peer keeps a copy, discards the "
-            "corrupt data and\nfetches that data again from others. The peer signs nothing until "
-            "its own log is complete."
+            f"corrupt data and\nfetches that data again from others. {signing}"
         )
     if peer.unread_entries:
         return "No corruption was found, but part of the archive could not be verified."
@@ -80,10 +83,11 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
         "network": peer.genesis.name,
         "network_id": peer.genesis.network_id.hex(),
         "peer_id": peer.peer_id.hex(),
-        "own_length": peer.loaded.own_length,
+        "own_length": inspection.written_entry_count(peer),
         "frontier": [
             {
-                "author": head.author.hex(),
+                "author": key_of_log(head.author).hex(),
+                "log": head.author.hex(),
                 "entries": head.length,
                 "forked_at": head.forked_at,
                 "head": head.head_id.hex(),
@@ -111,11 +115,13 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
 def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
     own = report["peer_id"]
     click.echo(f"{report['store']}: peer {own[:8]} in network {report['network']!r}\n")
-    rows = []
+    by_author: dict[str, list[dict[str, Any]]] = {}
     for head in report["frontier"]:
-        author = head["author"][:8] + (" (own)" if head["author"] == own else "")
-        forked = "" if head["forked_at"] is None else f"forked at {head['forked_at']}"
-        rows.append((author, head["entries"], head["head"][:16], forked))
+        by_author.setdefault(head["author"], []).append(head)
+    rows = [
+        (author[:8] + (" (own)" if author == own else ""), *_describe_logs(heads))
+        for author, heads in sorted(by_author.items())
+    ]
     print_lines(table(("author", "entries", "head", ""), rows))
     show_markets(report["markets"])
     click.echo(f"frontier root  {report['frontier_root']}")
@@ -130,6 +136,15 @@ def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
     click.echo()
     for problem in report["problems"]:
         click.echo(f"DAMAGED: {problem}")
+
+
+def _describe_logs(heads: list[dict[str, Any]]) -> tuple[int, str, str]:
+    """Return the cells for entries, head and forks of one author, which may have many logs."""
+    entry_count = sum(head["entries"] for head in heads)
+    forks = [head["forked_at"] for head in heads if head["forked_at"] is not None]
+    if len(heads) > 1:
+        return entry_count, f"{len(heads):,} logs", f"{len(forks):,} forked" if forks else ""
+    return entry_count, heads[0]["head"][:16], f"forked at {forks[0]}" if forks else ""
 
 
 def show_beginning(begins_with: dict[str, Any] | None) -> None:

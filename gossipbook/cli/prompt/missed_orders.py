@@ -41,7 +41,9 @@ class MissedOrderWatch:
         await inspection.wait_until(self._peer, self._known)
         known = self._known()
         self._waiting -= known
-        return sorted(filter(self._peer.order, known), key=lambda order_id: order_id[2:])
+        orders = filter(None, map(self._peer.order, known))
+        by_age = sorted(orders, key=lambda order: (order.time, order.order_id[2:]))
+        return [order.order_id for order in by_age]
 
     def _known(self) -> set[gb.OrderId]:
         return self._waiting - set(inspection.missed_orders(self._peer))

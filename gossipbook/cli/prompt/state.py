@@ -48,4 +48,4 @@ class SessionState:
         orders = self.peer.orders(market)
         now = inspection.local_time(self.peer)  # a deferred replay also defers expiries
         alive = [order for order in orders if order.expires is None or order.expires > now]
-        return sorted(alive, key=lambda order: order.order_id[2:])
+        return sorted(alive, key=lambda order: (order.time, order.order_id[2:]))

@@ -7,6 +7,7 @@ import re
 import pytest
 import trio
 from support.protocol_driver import key
+from support.several_logs import opening, overlapping_ann
 from support.shop import ANN, BOB, ORDER
 from support.town import EPOCH_S, open_town
 from support.virtual_time import virtual_time
@@ -45,9 +46,10 @@ async def linked_ann(town, **options):
 
 
 def visit(town, number, skew_s):
+    """Open a peer whose key is as if loaded, so that it writes a further log."""
     return gb.open_peer(
         town.genesis,
-        key(number),
+        gb.Keypair.from_seed(key(number).seed),
         transport=town.network.transport(f"visitor {number}"),
         clock=lambda: EPOCH_S + skew_s + trio.current_time(),
         alone=True,
@@ -132,11 +134,15 @@ def withhold_entries(peer):
     outbox.send = send_no_entries
 
 
+@pytest.mark.parametrize("is_further_log", [False, True])
 @virtual_time
-async def test_link_that_withholds_its_orders_beside_a_good_one_is_named():
+async def test_link_that_withholds_its_orders_beside_a_good_one_is_named(is_further_log):
     async with open_town() as town:
         ann = await linked_ann(town)
-        cat = await town.start(CAT, "cat", alone=True)
+        if is_further_log:
+            cat = await town.enter_async_context(visit(town, CAT, 0))
+        else:
+            cat = await town.start(CAT, "cat", alone=True)
         withhold_entries(cat)
         await cat.submit(ORDER)
         cat.join("ann")
@@ -282,3 +288,28 @@ async def test_divergence_that_is_repaired_is_silent(witnesses):
         await corrupt_bob(town, repairs=True)
         await trio.sleep(40)
         assert town.bob.statistics().divergences["healed"] == 1 and not town.lines
+
+
+@virtual_time
+async def test_first_overlap_is_shown_without_configured_logging():
+    async with open_town() as town:
+        await linked_ann(town)
+        async with visit(town, BOB, 0) as laptop:
+            await laptop.submit(ORDER)
+            await trio.sleep(1)
+            await town.bob.submit(ORDER)
+            laptop.join("ann")
+            await trio.sleep(30)
+    assert sum(f"two logs of {BOB_ID} overlap" in line for line in town.lines) == 1
+
+
+@virtual_time
+async def test_peer_that_leaves_at_once_still_reports_an_overlap(caplog):
+    network = gb.MemoryNetwork(link=gb.Link(latency=0.001))
+    async with overlapping_ann(network) as (ann, cat):
+        ann.join("cat")
+        await trio.sleep(20)
+        caplog.clear()
+        async with opening(network, 4, "visitor", "cat") as visitor:
+            await gb.wait_until_equal([cat, visitor])
+    assert "overlap" in caplog.text

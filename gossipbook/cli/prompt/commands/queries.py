@@ -149,8 +149,9 @@ async def orders(
 ) -> Answer:
     """List own open orders; with `all`, closed ones too.
 
-    `orders all` shows the newest 100, or COUNT. An order's number is its entry number in this key's
-    log, so the number survives a restart. Orders that closed long ago are pruned.
+    `orders all` shows the newest 100, or COUNT. An order's number counts this key's entries, and
+    survives a restart. Two orders with one number, as after a lost store, get suffixes: #3-9f3a.
+    Orders that closed long ago are pruned.
     """
     names = session.names
     heads: tuple[str, ...] = ("id", "market", "side", ">price", ">remaining", ">filled")
@@ -158,8 +159,7 @@ async def orders(
     total = None  # only a list of all orders is shortened
     shown = session.open_orders(market)
     if which == "all":
-        known = names.own_orders().values()
-        own = [order_id for order_id in known if market in (None, order_id.market)]
+        own = [order_id for order_id in names.own_orders() if market in (None, order_id.market)]
         shown = [order for order_id in own[-count:] if (order := session.peer.order(order_id))]
         heads += ("state",)
         if_empty = "no orders are known"

@@ -141,6 +141,7 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
                 session.names.describe_order(order_id) for order_id in batch if order_id in shown
             ]
             session.news.note_answered(receipts)
+    results.sort(key=lambda result: result[1].get("time", ""))
     lines = [line for line, _ in results] or [Line("no open orders to cancel")]
     return Answer(lines, {"orders": [fields for _, fields in results]})
 

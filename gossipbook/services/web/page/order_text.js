@@ -18,6 +18,7 @@ export const REASONS = {
   "insufficient-funds": "it needs more funds than are available",
   "too-many-orders": "you have as many open orders as the market allows",
   "market-closed": "the market was not open",
+  repeated: "it repeats an earlier request with the same client id",
   expired: "it expired",
 };
 

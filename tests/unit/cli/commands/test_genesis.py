@@ -39,7 +39,9 @@ def test_toml_is_compiled_to_network_file_in_same_folder(toml: Path) -> None:
 def test_network_that_lists_keys_is_started_with_key_and_store(toml: Path, keys: str) -> None:
     toml.write_text(f"{keys.format(keypair(1).peer_id.hex())}\n{TOML}")
     advice = run(toml).stderr
-    assert "gossipbook peer --network" in advice and "keygen" in advice and ALONE_RULE in advice
+    assert "gossipbook peer --network" in advice and "keygen" in advice
+    has_witnesses = keys.startswith("witnesses")
+    assert (ALONE_RULE in advice, "--rejoin" in advice) == (has_witnesses, has_witnesses)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from support.plain_market import lose_store, with_free_ports
+from support.prompts import expect, prompts_of
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
@@ -198,7 +200,7 @@ def test_named_peer_listens_for_discovery(starts):
 
 
 @pytest.mark.long
-def test_later_start_reads_the_network_and_never_times_out(opened):
+def test_later_start_reads_the_network_and_would_await_its_log_with_witnesses(opened):
     assert run("ann", "--market", "TEA", "--tick", "0.25")[0] == 0
     assert run("ann")[0] == 0
     first, second = opened
@@ -285,7 +287,7 @@ class Terminal:
 
 
 @pytest.mark.long
-def test_names_trade_and_a_lost_store_signs_only_once_its_log_is_back():
+def test_names_trade_and_a_lost_store_first_asks_for_its_orders():
     with ExitStack() as stack:
         ann = Terminal(stack, "ann", "--market", "TEA")
         ann.do("buy 100 50")
@@ -300,10 +302,32 @@ def test_names_trade_and_a_lost_store_signs_only_once_its_log_is_back():
             path.unlink()
         ann = Terminal(stack, "ann", "--market", "TEA")
         refusal = ann.ask("buy 1 10")["error"]
-        assert "The store was lost" in refusal and "new name" in refusal and "--alone" in refusal
+        assert (
+            "this key's earlier orders" in refusal and "--join" in refusal and "--alone" in refusal
+        )
         ann.leave()
 
         ann = Terminal(stack, "ann", "--join", bob.address)
         ann.do("wait caught-up within 30", "buy 2 11", "wait equal within 30")
         status = bob.ask("status")
         assert (status["entries"], status["trades"], status["fork_proofs"]) == (3, 1, 0)
+
+
+@pytest.mark.long
+def test_numbers_cancel_their_orders_after_a_kill_and_a_lost_store(tmp_path):
+    commands = "    ann$ gossipbook peer ann --market TEA --listen 127.0.0.1:7001\n"
+    commands += "    bob$ gossipbook peer bob --market TEA --join 127.0.0.1:7001\n"
+    commands = with_free_ports(commands)
+    options = commands.splitlines()[0].split()[4:]
+    with prompts_of(commands, tmp_path) as terminals:
+        for number in 1, 2, 3:
+            expect(terminals, "ann", f"buy 1 {number}", [f"#{number} buy 1 at {number} in TEA"])
+            expect(terminals, "bob", f"wait entries {number}", [])
+            terminals.kill("ann")
+            if number == 3:
+                lose_store(tmp_path, "ann")
+            terminals.start("ann", *options)
+            terminals.type("ann", "wait caught-up")
+        for number in 3, 1, 2:
+            cancelled = f"#{number} buy 1 at {number} in TEA: cancelled"
+            expect(terminals, "ann", f"cancel {number}", [cancelled])

@@ -11,7 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 import trio
 from click.testing import CliRunner, Result
+from support.several_logs import TEA, bid
 from support.trio_peers import keypair
 from support.virtual_time import real_time, virtual_time
 
@@ -174,7 +175,7 @@ async def test_startup_output_shows_services_and_why_peer_cannot_sign() -> None:
     messages: list[str] = []
     await run_peer(opening(bootstrap=["nobody"]), front_end, [metrics])
     assert messages[0] == "metrics  http://127.0.0.1:9/metrics"
-    assert messages[1].startswith("orders wait until another peer has confirmed")
+    assert messages[1].startswith("orders wait until another peer has reported")
 
 
 @virtual_time
@@ -438,3 +439,25 @@ def test_guide_documents_every_prompt_command_and_peer_option() -> None:
     for option in peer.params:
         if option.opts[0].startswith("--"):
             assert f"`{option.opts[0]}" in page, f"docs/reference/cli.md lacks {option.opts[0]}"
+
+
+@virtual_time
+async def test_startup_output_says_that_a_used_store_without_witnesses_will_order_alone() -> None:
+    async def front_end(peer: gb.Peer, startup_messages: Sequence[str]) -> None:
+        messages.extend(startup_messages)
+        with suppress(gb.OwnHeadUnconfirmed):
+            messages.append((await peer.submit(bid(1))).command_id.market)
+
+    def start(**options: Any) -> Any:
+        transport = gb.MemoryNetwork().transport("ann")
+        return gb.open_peer(TEA, key, transport=transport, store=store, **options)
+
+    key, store, messages = gb.Keypair.generate(), gb.MemoryStore(), list[str]()
+    for options in {"bootstrap": ["typo"]}, {"alone": True}, {"bootstrap": ["away"]}:
+        await run_peer(start(**options), front_end)
+    assert messages == [
+        "orders wait until another peer has reported this key's earlier orders, if any",
+        "TEA",
+        "orders wait up to 10 s for a link to another peer, and are then signed without one",
+        "TEA",
+    ]

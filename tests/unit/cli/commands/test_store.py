@@ -11,6 +11,7 @@ from typing import Any, cast
 
 import pytest
 import trio
+from support.several_logs import ann_after_lost_stores
 from support.trio_peers import at_address, keypair
 from trio.testing import MockClock
 from unit.cli.ledgers import run
@@ -368,3 +369,17 @@ def test_keygen_show_prints_id_without_creating_key(tmp_path: Path) -> None:
     assert missing.exit_code == 2 and "there is no key file" in missing.output
     made = run("keygen", path)
     assert run("keygen", "--show", path).output == made.output
+
+
+def test_audit_shows_one_row_for_a_key_with_many_logs(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with ann_after_lost_stores([1, 2], [3], [4], store=tmp_path / "ann.db"):
+            pass
+
+    trio.run(main, clock=MockClock(autojump_threshold=0))
+    own, store = keypair(1).peer_id.hex(), str(tmp_path / "ann.db")
+    rows = [line.split() for line in run("audit", store).stdout.splitlines() if "(own)" in line]
+    assert rows == [[own[:8], "(own)", "4", "3", "logs"]]
+    report = json.loads(run("audit", store, "--json").stdout)
+    assert [head["author"] for head in report["frontier"]] == [own] * 3
+    assert len({head["log"] for head in report["frontier"]}) == 3 and report["own_length"] == 4

@@ -51,8 +51,9 @@ async def test_orders_and_peers_get_short_display_names() -> None:
         orders = [single.order_id, second.order_id, hers, theirs]
         expected = ["#1", "#2.2", "alice/8", "ed4928c6/9.3"]
         assert [names.order(order_id) for order_id in orders] == expected
-        assert list(names.own_orders()) == ["#1", "#2", "#2.2"]
-        assert {name: names.own_order(name) for name in names.own_orders()} == names.own_orders()
+        labels = [names.order(order_id) for order_id in names.own_orders()]
+        assert labels == ["#1", "#2", "#2.2"]
+        assert [names.own_order(label) for label in labels] == names.own_orders()
         assert not any(map(names.own_order, ["#3", "#2.3", "#0", "1", "#1.1.1", "#" + "9" * 18]))
         assert [names.peer(peer_id) for peer_id in (alice, unnamed)] == ["alice", "ed4928c6"]
 

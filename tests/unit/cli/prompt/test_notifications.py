@@ -9,13 +9,16 @@ from decimal import Decimal as D
 
 import pytest
 import trio
+from support.several_logs import bid, overlapping_ann
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Names
 from gossipbook.cli.prompt.notifications import News
+from gossipbook.cli.prompt.session import Session
 from gossipbook.genesis import EPOCH
+from gossipbook.log_ids import further_log
 
 pytestmark = virtual_time
 
@@ -211,3 +214,27 @@ async def test_fork_notice_mentions_past_trades_only_without_witnesses(witnesses
     async with gb.open_peer(GENESIS.changed(witnesses=witnesses), keypair(1)) as peer:
         (notice,) = News(peer, Names(peer), lambda notice: None).of_peer(forked(ALICE))
     assert ("past trades may have changed" in str(notice)) == (not witnesses)
+
+
+async def test_fork_of_a_further_log_names_the_key_and_the_number_that_people_see() -> None:
+    log = further_log(ALICE, count=100, random=b"any")
+    async with my_news() as (news, _):
+        (notice,) = news.of_peer(forked(log))
+    assert "one of its logs; that log's orders from number 105 on" in notice.line.text
+    assert notice.fields == {"author": ALICE.hex(), "log": log.hex(), "seq": 4}
+
+
+async def test_overlap_is_a_notice_and_stays_in_the_status() -> None:
+    async with overlapping_ann(gb.MemoryNetwork()) as (ann, cat), trio.open_nursery() as nursery:
+        session = Session(cat)
+        nursery.start_soon(session.news.watch)
+        await ann.submit(bid(4))
+        ann.join("cat")
+        await trio.sleep(20)
+        (notice,) = [
+            item for item in session.news.take().fields["news"] if item["kind"] == "overlap"
+        ]
+        assert notice["author"] == ann.peer_id.hex() and notice["time"].startswith("2027-01-15T")
+        lines = [line.text for line in (await session.answer("status")).lines]
+        assert "overlaps       in the logs of 1 author" in lines
+        nursery.cancel_scope.cancel()

@@ -1,5 +1,6 @@
 """The HTTP API in a network without witnesses: every route works, or names the one that does."""
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
@@ -7,13 +8,16 @@ from typing import Any
 import pytest
 import trio
 from support.co_op import tea
+from support.several_logs import ANN, opening
 from support.trio_peers import keypair, linked_peers, until
+from support.virtual_time import real_time
+from support.web_client import api_of
 
 import gossipbook as gb
 
 pytest.importorskip("gossipbook.services.web", reason="needs gossipbook[web]")
 
-from support.web_client import ApiClient, api_of
+from support.web_client import ApiClient
 
 pytestmark = [pytest.mark.long, pytest.mark.trio]
 
@@ -103,3 +107,20 @@ async def test_peer_that_is_stopped_on_purpose_is_not_unreachable(end: Any) -> N
         await trio.sleep(0.1)
         assert not ann.running.address_book._table.by_peer[keypair(2).peer_id].is_present
         assert (await api.ok("GET /api/peer"))["unreachable"] == []
+
+
+@real_time
+async def test_order_of_a_further_log_is_cancelled_by_the_text_of_its_id() -> None:
+    def exact_in_javascript(digits: str) -> int:
+        assert abs(int(digits)) <= 2**53
+        return int(digits)
+
+    async with opening(gb.MemoryNetwork(), ANN, "ann") as ann, api_of(ann) as api:
+        request = {"market": "TEA", "side": "buy", "price": 1, "quantity": 1}
+        order = await api.ok("POST /api/orders", request)
+        assert order["number"] == "1" and gb.OrderId.parse(order["id"]).seq > 2**53
+        await api.ok("POST /api/orders", request | {"side": "sell", "price": 2})
+        await api.ok("POST /api/orders", request | {"price": 2})
+        for path in "peer", "orders", "orders?closed=true", "trades?market=TEA", "book?market=TEA":
+            json.loads(json.dumps(await api.ok(f"GET /api/{path}")), parse_int=exact_in_javascript)
+        assert (await api.ok(f"DELETE /api/orders?id={order['id']}"))["state"] == "cancelled"
