@@ -76,7 +76,8 @@ def test_processes_without_witnesses_show_roots_and_name_what_they_cannot_show()
     sides = re.search(r"alice has the root (\w+), and carol has (\w+)", result.stdout)
     assert sides[1] != sides[2]
     assert "all 3 peers have the root" in result.stdout
-    assert re.search(r"proofs +1 at every peer", result.stdout)
+    assert "all peers report the overlap" in result.stdout
+    assert re.search(r"proofs +0 at every peer", result.stdout)
     assert "final" not in result.stdout
 
 
