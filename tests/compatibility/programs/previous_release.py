@@ -22,6 +22,7 @@ class Step(NamedTuple):
 
 
 NAME_WITNESSES = "add `witnesses=members`"
+NEW_ROOTS = "Compute roots that you have saved again."
 
 STEPS: list[Step] = [
     Step(
@@ -56,6 +57,13 @@ STEPS: list[Step] = [
         "[0, 0]",
         quote="They started together, which caused rollbacks that no real network has.",
     ),
+    Step(
+        "docs/concepts.md",
+        "84e63a77 d90f76c0\nhealed: ef77220e ef77220e",
+        "10ef66d4 f619c2b4\nhealed: e3aaf57d e3aaf57d",
+        NEW_ROOTS,
+    ),
+    Step("docs/tutorial.md", "c8eecb46 and 31a33bf7", "f4002db7 and 9519d127", NEW_ROOTS),
 ]
 
 MOVED: dict[str, str] = {}
