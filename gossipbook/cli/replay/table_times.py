@@ -29,6 +29,7 @@ _NUMBER = re.compile(r"-?\d{1,30}([.,]\d{1,30})?([eE][-+]?\d\d?)?", re.ASCII)
 _CLOCK = re.compile(r"\d\d?:\d\d")
 _DATED_CLOCK = re.compile(r"[\w/.,\- ]{0,20}\d:\d\d[\d:.,+\- ]*[A-Za-z ]{0,8}")
 _YEAR_LAST = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)\b")
+_SHORT_DATE = re.compile(r"(\d\d)([-/.])\d\d\2(\d\d)\b")
 _MONTHS = "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"
 _MONTH = f"(?P<month>{'|'.join(_MONTHS)})[A-Z]*"
 _NAMED_MONTHS = (
@@ -216,6 +217,8 @@ def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> lis
     texts = [column.text(row).upper() for row in rows]
     if len(set(texts)) < 2:
         return [Decimal()] * len(rows)
+    if _may_begin_with_year(texts):
+        raise column.error(rows[0], f"may begin with the year; write all its digits, {_OR_REMOVE}")
     is_number = number_in(texts[0]) is not None
     is_clock = bool(_CLOCK.match(texts[0]))
     zone = _ZONE_NAME.search(texts[0])  # a zone that all rows share does not affect their order
@@ -236,6 +239,17 @@ def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> lis
             )
         times.append(time)
     return times
+
+
+def _may_begin_with_year(texts: Sequence[str]) -> bool:
+    """Return whether dates such as 26-02-27 and 26-03-02 pass from one month into another, and
+    differ more in their last numbers than in their first. Within a month, all readings sort alike.
+    """
+    dates = [match for match in map(_SHORT_DATE.match, texts) if match]
+    if len({date[0][:5] for date in dates}) < 2:
+        return False
+    firsts, lasts = ([int(date[group]) for date in dates] for group in (1, 3))
+    return max(lasts) - min(lasts) > max(firsts) - min(firsts)
 
 
 def _seconds(text: str, *, is_day_first: bool) -> Decimal | None:
