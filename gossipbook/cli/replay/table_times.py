@@ -29,6 +29,7 @@ _NUMBER = re.compile(r"-?\d{1,30}([.,]\d{1,30})?([eE][-+]?\d\d?)?", re.ASCII)
 _CLOCK = re.compile(r"\d\d?:\d\d")
 _DATED_CLOCK = re.compile(r"[\w/.,\- ]{0,20}\d:\d\d[\d:.,+\- ]*[A-Za-z ]{0,8}")
 _YEAR_LAST = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)\b")
+_DATE = re.compile(r"\d{1,4}([-/.])\d\d?\1\d{1,4}")
 _SHORT_DATE = re.compile(r"(\d\d)([-/.])\d\d\2(\d\d)\b")
 _MONTHS = "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"
 _MONTH = f"(?P<month>{'|'.join(_MONTHS)})[A-Z]*"
@@ -59,7 +60,7 @@ def in_time_order(path: str, table: Table) -> Table:
     rows = _sorted(timed, columns)
     if rows == timed:
         rows = table.rows
-    elif doubtful := _without_own_time(table, timed, columns[-1]):
+    elif doubtful := _without_own_time(table, timed, columns):
         problem = "is not the time of this row, and the file is not sorted"
         raise columns[-1].error(doubtful[0], f"{problem}; write it under 'time', {_OR_REMOVE}")
     else:
@@ -130,12 +131,24 @@ def _timed_rows(table: Table, columns: Sequence[Column]) -> list[Row]:
     return list(first_rows.values())
 
 
-def _without_own_time(table: Table, timed: Sequence[Row], time: Column) -> list[Row]:
+def _without_own_time(table: Table, timed: Sequence[Row], columns: Sequence[Column]) -> list[Row]:
     """Return the rows whose place among the others is unknown."""
+    time = columns[-1]
     if _UPDATED.search(spelling(time.head)) and _repeated_ids(table) is None:
         return table.rows  # each places an order, which may have been updated much later
+    if len(columns) == 1 and _CLOCK.match(time.text(timed[0])) and _has_several_dates(table):
+        return table.rows  # each may belong to another day
     lines = {row.line for row in timed}
     return [row for row in table.rows if row.line not in lines]
+
+
+def _has_several_dates(table: Table) -> bool:
+    """Return whether an ignored column, such as "Datum", may have the days of the rows."""
+    return any(
+        len({date[0] for row in table.rows if (date := _DATE.match(column.text(row)))}) > 1
+        for column in table.ignored
+        if not _OTHER_MOMENT.search(spelling(column.head))
+    )
 
 
 def _sorted(rows: list[Row], columns: Sequence[Column]) -> list[Row]:

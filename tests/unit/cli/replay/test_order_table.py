@@ -718,6 +718,7 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
         ("updated_at|3|2|1", "2: column 'updated_at': '3' is not the time of this row"),
         ("date|02/03/2026|03/02/2026|04/04/2026", "3: column 'date': '03/02/2026' may begin"),
         ("date|26-02-26|26-02-27|26-03-02", "2: column 'date': '26-02-26' may begin with the year"),
+        ("Datum;Zeit|2.3.26;16:00|3.3.26;11:00|4.3.26;9:30", "2: column 'Zeit': '16:00' is not"),
         ("time|23:59|23:59:30|00:01", "4: column 'time': '00:01' may belong to another day"),
         ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
         ("round;time|1;5|1;40|2;9", "4: column 'time': '9' may belong to another day, round"),
