@@ -57,7 +57,7 @@ def in_time_order(path: str, table: Table) -> Table:
     if not columns:
         return table
     timed = _timed_rows(table, columns)
-    rows = _sorted(timed, columns)
+    rows = timed if _is_sorted_by_symbol(table, timed, columns) else _sorted(timed, columns)
     if rows == timed:
         rows = table.rows
     elif doubtful := _without_own_time(table, timed, columns):
@@ -149,6 +149,27 @@ def _has_several_dates(table: Table) -> bool:
         for column in table.ignored
         if not _OTHER_MOMENT.search(spelling(column.head))
     )
+
+
+def _is_sorted_by_symbol(table: Table, rows: list[Row], columns: Sequence[Column]) -> bool:
+    """Return whether the times rise within each of several symbols. Each symbol has its own book,
+    so their order among each other does not matter.
+    """
+    if table.symbol is None:
+        return False
+    by_symbol: dict[str, list[Row]] = {}
+    for row in rows:
+        by_symbol.setdefault(spelling(table.symbol.text(row)), []).append(row)
+    if len(by_symbol) < 2 or "" in by_symbol:
+        return False
+    groups = by_symbol.values()
+    try:
+        if any(_sorted(own, columns) != own for own in groups):
+            return False
+    except UsageError:
+        return False
+    # Equal times show no direction: if the newest row is first, they must still be reversed.
+    return any(column.text(own[0]) != column.text(own[-1]) for own in groups for column in columns)
 
 
 def _sorted(rows: list[Row], columns: Sequence[Column]) -> list[Row]:

@@ -700,6 +700,17 @@ def test_equal_times_keep_the_direction_of_the_file(replay: Replay) -> None:
         assert replay("\n".join([head, *lines])).rows("trades") == ["C A 10 5"]
 
 
+def test_times_may_begin_anew_with_each_symbol(replay: Replay) -> None:
+    head, *rows = timed("time", "9:30", "9:31", "9:32")
+    lines = [f"{row};{symbol}" for symbol in ("TEA", "JAM") for row in rows]
+    assert replay("\n".join([f"{head};symbol", *lines])).rows("trades") == ["C A 10 5"] * 2
+
+
+def test_equal_times_of_each_symbol_are_reversed_with_the_file(replay: Replay) -> None:
+    rows = "d;buy;12;5;2;JAM\nc;buy;12;5;1;TEA\nb;sell;10;5;1;TEA"
+    assert replay(f"id;side;price;qty;time;symbol\n{rows}").rows("trades") == ["c b 10 5"]
+
+
 def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> None:
     head = "id,action,side,price,qty,created_at"
     rows = ["a,new,sell,10,5,1", "b,new,buy,10,2,2", "a,cancel,,,,1"]
