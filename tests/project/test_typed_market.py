@@ -160,7 +160,10 @@ def test_adding_a_witness_keeps_trades_positions_and_books(tmp_path):
     ann_id = run(show_key).stdout.strip()
     (tmp_path / "next.toml").write_text(blocks["toml"].replace("ANN_ID", ann_id))
     checkpoint = re.search(r"Its first checkpoint is (\S+)$", run(continue_network).stderr)[1]
-    program = patched(PROGRAM, blocks["diff"].replace("CHECKPOINT", checkpoint))
+    program = PROGRAM
+    for diff in re.findall(r"(?s)```diff\n(.*?)```", RECIPE):
+        program = patched(program, diff.replace("CHECKPOINT", checkpoint))
+    assert "peer.fills(" not in program  # it raises after pruning
 
     after = run_market(program, "ann", "bob", shown="9.50")
     assert after == [(levels, position, []) for levels, position, _ in before]
@@ -168,7 +171,7 @@ def test_adding_a_witness_keeps_trades_positions_and_books(tmp_path):
     # With `place`, a second order follows only once the first is final. Cat is new.
     placing = patched(program, "-peer.submit\n+peer.place")
     orders = [("cat", "sell 1 9.90"), ("cat", "sell 0.5 9.50")]
-    run_market(placing, "ann", "bob", "cat", typed=orders, shown="my fill: sell 0.5 at 9.50")
+    run_market(placing, "ann", "bob", "cat", typed=orders, shown="my trade: 0.5 at 9.50")
 
     for command in export:
         run(command)
