@@ -26,6 +26,12 @@ MARKETS = [
     Market("TEA", opens=time_at(102), closes=time_at(122)),
 ]
 SEQS = range(24)
+FURTHER = 2**62
+
+
+def number_of(seq):
+    """Put every third command into a further log of its author."""
+    return FURTHER + seq if seq % 3 == 2 else seq
 
 
 def draw_command(random, seq, *, is_timed):
@@ -40,10 +46,10 @@ def draw_command(random, seq, *, is_timed):
         "quantity": [1, 1, 2, 9],
         "order_type": [*[GTC] * 9, IOC, FOK, POST_ONLY],
         "expires_ms": [0, time_ms + random.randrange(12), 115] if is_timed else [0],
-        "target_seq": [seq, *[max(0, seq - back) for back in (2, 2, 4, 6)]],
+        "target_seq": [number_of(max(0, seq - back)) for back in (0, 2, 2, 4, 6)],
         "target_index": [0],
         "reduce_by": [0, 0, 1],
-        "call_id": [0],  # the campaign `repeats` compares the updates of several logs
+        "call_id": [0, 0, 0, 1],
     }
     kind = random.choice([*get_args(Instruction), Replacement, *[Placement] * 3])
     if random.random() < 0.03:
@@ -55,7 +61,7 @@ def draw_command(random, seq, *, is_timed):
         command = command._replace(expires_ms=0)
     if kind is Replacement and command.reduce_by:
         command = command._replace(quantity=0)
-    return (AUTHORS[seq % 2], seq, 0), command, time_ms, 0
+    return (AUTHORS[seq % 2], number_of(seq), 0), command, time_ms, 0
 
 
 def draw_branches(random, commands, *, is_timed):
@@ -69,7 +75,7 @@ def draw_branches(random, commands, *, is_timed):
             case "moved":
                 branch.insert(place + random.randint(1, 4), taken)
             case "forked":
-                branch.insert(place, draw_command(random, key[1], is_timed=is_timed))
+                branch.insert(place, draw_command(random, key[1] % FURTHER, is_timed=is_timed))
             case "signed later":
                 if getattr(command, "expires_ms", 0):
                     command = command._replace(expires_ms=command.expires_ms + 1)
