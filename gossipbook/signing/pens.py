@@ -51,8 +51,8 @@ class Pens(Protocol):
 
 
 class SimulatedPens:
-    """The pens of a simulated network, whose draws are repeatable. It begins with those of the
-    first logs of these keys, which must be new to it.
+    """The pens of a simulated machine or network, whose draws are repeatable. It begins with those
+    of the first logs of these keys, which must be new.
     """
 
     def __init__(self, *new_keys: PeerId) -> None:
@@ -70,6 +70,9 @@ class SimulatedPens:
     def draw(self) -> bytes:
         self._draw_count += 1
         return self._draw_count.to_bytes(8)
+
+    def cut_power(self) -> None:
+        self._names.clear()
 
 
 class Writer:

@@ -6,6 +6,7 @@ number for its kind and its value. Whatever a receiver learns from a message is 
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Any
 
 import cbor2
@@ -17,6 +18,7 @@ from gossipbook.util.plain import plain
 MAX_KINDS = 24
 """The numbers that CBOR encodes in one byte. More kinds could carry data that nobody pays for."""
 KEY_BYTES = 32
+FURTHER_LOG_BYTES = 38
 
 
 class ControlFrame(bytes):
@@ -34,14 +36,15 @@ class ControlFrame(bytes):
 class ControlEncoder:
     """Encodes the control messages of one cluster, and numbers their kinds in order of use."""
 
-    def __init__(self, *, max_frame_bytes: int) -> None:
+    def __init__(self, *, max_frame_bytes: int, further_logs: Container[int] = ()) -> None:
+        self._further_logs = further_logs
         self._max_frame_bytes = max_frame_bytes
         self._numbers: dict[str, int] = {}
 
     def encode(self, kind: str, value: object) -> ControlFrame:
         """Return the frame of a message. Raises UsageError for what no link could carry."""
         kind, value = plain(kind), _frozen(value)
-        frame = ControlFrame(b"\xff" + cbor2.dumps([self._number(kind), _as_on_wire(value)]))
+        frame = ControlFrame(b"\xff" + cbor2.dumps([self._number(kind), self._as_on_wire(value)]))
         if len(frame) > self._max_frame_bytes:
             raise UsageError(
                 f"the message {kind!r} has {len(frame):,} bytes, and a frame at most "
@@ -49,6 +52,13 @@ class ControlEncoder:
             )
         frame.kind, frame.value = kind, value
         return frame
+
+    def _as_on_wire(self, value: Any) -> Any:
+        """Replace the author in each entry's name by something of the size of its log's id."""
+        if isinstance(value, EntryRef):
+            size_bytes = FURTHER_LOG_BYTES if value.author in self._further_logs else KEY_BYTES
+            return [value.author.to_bytes(size_bytes, signed=True), value.seq]
+        return list(map(self._as_on_wire, value)) if isinstance(value, tuple) else value
 
     def _number(self, kind: str) -> int:
         if not isinstance(kind, str):
@@ -80,10 +90,3 @@ def _frozen(value: Any) -> Any:
         f"cannot send a {type(value).__name__}; give numbers, text, bytes, entries or a list of "
         "them, such as sorted(a_set) or list(a_dict.items())"
     )
-
-
-def _as_on_wire(value: Any) -> Any:
-    """Replace the author's index in each entry's name by something of a key's size."""
-    if isinstance(value, EntryRef):
-        return [value.author.to_bytes(KEY_BYTES, signed=True), value.seq]
-    return list(map(_as_on_wire, value)) if isinstance(value, tuple) else value

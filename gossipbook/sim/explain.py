@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from gossipbook.genesis import Market
 from gossipbook.identity import short
 from gossipbook.log.frontier import Head
+from gossipbook.log_ids import LogId, is_first_log, numbered
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.topology import Topology
 from gossipbook.transport.link_model import Partition
@@ -68,8 +69,15 @@ def _frontier_differences(peers: Sequence[SimulatedPeer]) -> list[str]:
     lines = []
     for author in sorted({author for known in heads for author in known}):
         held = [_describe(known.get(author)) for known in heads]
-        lines += _differences(f"author {short(author)}", peers, held)
+        lines += _differences(_name_of(author), peers, held)
     return lines
+
+
+def _name_of(log: LogId) -> str:
+    if is_first_log(log):
+        return f"author {short(log)}"
+    _, first_number = numbered(log, 0)
+    return f"author {short(log)}, log from seq {first_number}"
 
 
 def _describe(head: Head | None) -> str:

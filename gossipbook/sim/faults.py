@@ -185,16 +185,19 @@ class Crash(PortableFault):
 @plain_arguments
 @dataclass(frozen=True, slots=True)
 class Leave(PortableFault):
-    """The peer shuts down gracefully, and restarts when the fault ends."""
+    """The peer shuts down gracefully. When the fault ends, it restarts with its store kept, lost or
+    stale.
+    """
 
     words = ("{who} shuts down", "{who} is back")
     peer: int
+    store: str = "kept"
 
     def begin(self, cluster: FaultTarget) -> None:
         cluster.leave(self.peer)
 
     def end(self, cluster: FaultTarget) -> None:
-        cluster.restart(self.peer)
+        cluster.restart(self.peer, self.store)
 
 
 @plain_arguments

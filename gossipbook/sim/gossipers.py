@@ -63,7 +63,9 @@ class Gossipers:
         self.scheduler = scheduler
         self.transmit = transmit
         self.max_frame_bytes = max_frame_bytes
-        self.encoder = ControlEncoder(max_frame_bytes=max_frame_bytes)
+        self.encoder = ControlEncoder(
+            max_frame_bytes=max_frame_bytes, further_logs=authors.further_numbers
+        )
         self.hosts: dict[int, Host] = {}
         """The latest host of each peer."""
         self.hops: dict[tuple[int, EntryRef], int] = {}

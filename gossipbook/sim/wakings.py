@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import ACCEPT
+from gossipbook.log_ids import numbered
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.stored import Write
 
@@ -26,7 +27,8 @@ class Waking:
         """Record the entry or the proposal in a write that the peer has just begun."""
         if write.signed:
             for entry in write.entries:
-                self.dates_ms[f"entry {entry.seq}"] = hlc_milliseconds(entry.hlc)
+                _, number = numbered(entry.author, entry.seq)
+                self.dates_ms[f"entry {number}"] = hlc_milliseconds(entry.hlc)
         voting = protocol.consensus.voting
         for seal in write.seals:
             if seal.number == voting.number and seal.id not in self.older_seals:

@@ -15,6 +15,7 @@ from gossipbook.book.commands import LimitOrder, MarketOrder
 from gossipbook.errors import UsageError
 from gossipbook.genesis import MAX_MARKETS, Genesis, Market
 from gossipbook.log.seal import quorum_of
+from gossipbook.sim.accidents import Accident
 from gossipbook.sim.faults import (
     Admission,
     Crash,
@@ -193,6 +194,10 @@ class Builder:
         self.end(outer)
         self.end(conditions)
         self.add_trading(episode.after)
+
+    def add_accident(self, accident: Accident | None) -> None:
+        if accident is not None:
+            self.steps += accident.steps(self._state)
 
     def add_trading(self, trading: Trading) -> None:
         for step in trading:

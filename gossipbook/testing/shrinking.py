@@ -13,7 +13,7 @@ from dataclasses import replace
 from types import UnionType
 from typing import Any
 
-from gossipbook.sim.faults import Crash, Sleep
+from gossipbook.sim.faults import Crash, Leave, Sleep
 from gossipbook.sim.schedule import (
     Begin,
     End,
@@ -129,6 +129,8 @@ def _simpler_steps(step: Step) -> Iterator[Step]:
             yield End(number)
         case Begin(Crash(peer, store)) if store != "kept":
             yield Begin(Crash(peer))
+        case Begin(Leave(peer, store)) if store != "kept":
+            yield Begin(Leave(peer))
         case Submit(_, intents) | SubmitNowait(_, intents) if len(intents) > 1:
             for index in range(len(intents)):
                 yield replace(step, intents=(*intents[:index], *intents[index + 1 :]))

@@ -35,6 +35,7 @@ from typing import Literal, NamedTuple
 from gossipbook.genesis import Genesis
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import filler
+from gossipbook.sim.accidents import STORES
 from gossipbook.sim.aim import Aim
 from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 from gossipbook.sim.faults import (
@@ -360,6 +361,8 @@ class _Draft:
                 return Crash(peer)
             case "restart":
                 return Leave(peer)
+            case "lost_store" if not self._network.witnesses:
+                return random.choice((Crash, Leave))(peer, random.choice(STORES))
             case "lost_store":
                 return Crash(peer, "lost")
             case "disk_full":

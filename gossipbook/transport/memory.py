@@ -169,6 +169,10 @@ class MemoryNetwork:
     def _separates(self, first: Address, second: Address) -> bool:
         return self.is_cut(first, second) or self.is_cut(second, first)
 
+    def _pens_at(self, address: Address) -> SimulatedPens:
+        """Return the pens of a machine, so that a simulated run leaves none on the real one."""
+        return self._pens
+
     def _has_power(self, address: Address) -> bool:
         """Return whether a host can still retransmit. Only the test kit cuts power."""
         return True
@@ -230,7 +234,7 @@ class MemoryEndpoint:
         self.address: Address = address
         self.admits = admits_members(genesis)
         self._network = network
-        self._pens = network._pens  # so that a simulated run leaves nothing on the real machine
+        self._pens = network._pens_at(address)
         network._opened_count += 1
         self._process = network._opened_count.to_bytes(PROCESS_BYTES, "big")
         self._peer_id = keypair.peer_id

@@ -132,7 +132,7 @@ def _check_positions(peer: PeerView, symbol: str, trades: list[gb.Trade], *, fin
             value = trade.quantity * trade.price
             sums.update({(buyer, "bought"): trade.quantity, (buyer, "spent"): value})
             sums.update({(seller, "sold"): trade.quantity, (seller, "received"): value})
-    for author in {peer.peer_id, *peer.replica.logs, *(author for author, _ in sums)}:
+    for author in {peer.peer_id, *peer.replica.authors(), *(author for author, _ in sums)}:
         expected = [
             sum(sums[key, field] for key in peer.keys_of(author))
             for field in ("bought", "sold", "spent", "received")

@@ -81,7 +81,7 @@ CORRUPTED = Exemption(
 LOST_STORE = Exemption(
     "The outcomes of a peer's pruned orders are only in its own store.",
     ("own orders",),
-    lambda _, peer: peer.rolled_back,
+    lambda cluster, peer: peer.rolled_back and cluster.genesis.witnesses,
 )
 NO_WITNESSES = Exemption(
     "Without witnesses nothing is final, and there is no ledger.",

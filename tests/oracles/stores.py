@@ -5,6 +5,7 @@ from __future__ import annotations
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId
 from gossipbook.log.seal import FINAL, SKIP, Vote
+from gossipbook.log_ids import LogId
 from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
@@ -18,7 +19,7 @@ class StoresWithoutGaps:
 
     def __init__(self) -> None:
         self._read: dict[int, list[Entry]] = {}  # by peer
-        self._ends: dict[int, dict[PeerId, tuple[int, EntryId]]] = {}
+        self._ends: dict[int, dict[LogId, tuple[int, EntryId]]] = {}
 
     def __call__(self, cluster: Cluster) -> None:
         for peer in cluster.peers:

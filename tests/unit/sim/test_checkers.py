@@ -125,6 +125,19 @@ def test_check_no_false_forks_detects_a_proof_against_a_correct_author(
     assert_fails(check_no_false_forks, cluster, "peer 1 forked at 10")
 
 
+def test_equivocation_after_a_lost_store_forks_the_latest_log_and_is_not_exempt(
+    cluster: gb.sim.Cluster,
+) -> None:
+    cluster.crash(1)
+    cluster.restart(1, "lost")
+    cluster.run_for(4)
+    cluster.submit(1, limit())
+    cluster.equivocate(1)
+    cluster.run_for(3)
+    cluster.peers[1].correct = True
+    assert_fails(check_no_false_forks, cluster, "peer 1 forked at 1$")
+
+
 def test_check_proofs_detects_a_peer_without_the_fork_proof(cluster: gb.sim.Cluster) -> None:
     cluster.equivocate(1)
     cluster.run_for(3)

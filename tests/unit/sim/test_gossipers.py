@@ -106,6 +106,22 @@ def test_repair_is_invisible_to_the_gossiper() -> None:
     assert calls(cluster)[1] == [("entry", FIRST, 0, 1)]
 
 
+def test_further_log_has_its_own_author_and_a_longer_name() -> None:
+    cluster, sent = linked(), []
+    for stop in cluster.leave, cluster.crash:
+        cluster.submit(0, limit())
+        stop(0)
+        cluster.restart(0)
+        cluster.run_for(3)
+    cluster.submit(0, limit())
+    gossiper, third = cluster.gossiper_of(0), EntryRef(-4, 0)
+    assert [*gossiper.entries] == [FIRST, SECOND, third]
+    cluster.on_message(sent.append)
+    for name in FIRST, third:
+        gossiper.send(1, "have", name)
+    assert [message.size_bytes for message in sent] == [4 + 35, 4 + 41]
+
+
 def test_own_log_is_recovered_without_repair_and_is_no_new_entry() -> None:
     cluster = linked(Flood)
     cluster.submit(0, limit())
@@ -113,8 +129,9 @@ def test_own_log_is_recovered_without_repair_and_is_no_new_entry() -> None:
     cluster.crash(0)
     cluster.restart(0, store="lost")
     cluster.run_for(3)
+    assert cluster.peers[0].entry_count == 1
     cluster.submit(0, limit())
-    assert calls(cluster)[0] == [("entry", SECOND, None, 0)]
+    assert calls(cluster)[0] == [("entry", EntryRef(-4, 0), None, 0)], "it begins a further log"
     cluster.run_until_converged(1)
 
 

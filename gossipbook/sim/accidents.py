@@ -1,0 +1,84 @@
+"""The accidents in which one key signs twice, and the guarantee that they lose no order.
+
+Independent faults hardly ever line up so that a peer signs without knowing its own latest order.
+So schedules without witnesses draw that story whole, for the simulator and for real peers::
+
+    author   restart --- order 1 --- stops, loses its store --- order 2 --------.
+    holder               gets it     ------------- cut off ------------------ heals
+    others               cut off                                confirm its log
+
+The stop is a power failure or a clean one, which leaves the log's pen (``signing/pens.py``). The
+store is then empty, or an old copy. Either way the key has signed on both sides of a partition.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from gossipbook.book.commands import LimitOrder, MarketOrder
+from gossipbook.identity import short
+from gossipbook.log.entry import Entry
+from gossipbook.log_ids import LogId, numbered
+from gossipbook.peer_view import PeerView
+from gossipbook.sim.faults import Crash, Fault, Leave, Partition
+from gossipbook.sim.schedule import Begin, End, FaultState, RunFor, Step, SubmitNowait
+
+MIN_PEERS = 3
+STORES = ("lost", "stale")
+_SIGNING_MS = 3_500
+"""The time in which a restarted peer gets its log confirmed, although a dial stays unanswered."""
+_DELIVERY_MS = 500
+
+
+class Accident(NamedTuple):
+    """The author of ``stop`` loses its store, while the only holder of its last order is away."""
+
+    stop: Crash | Leave
+    holder: int
+    orders: tuple[LimitOrder | MarketOrder, LimitOrder | MarketOrder]
+    restarts_first: bool
+    """Whether a clean restart comes first, whose pen fits what the others hold of the log."""
+
+    def steps(self, state: FaultState) -> list[Step]:
+        """Return the steps, and record their faults. All of them end. Return none unless the
+        author, the holder and a third peer are up, and no partition is active.
+        """
+        author, up = self.stop.peer, state.up
+        if state.has(Partition) or len(up) < MIN_PEERS or not {author, self.holder} <= {*up}:
+            return []
+        steps: list[Step] = []
+
+        def begin(fault: Fault) -> End:
+            steps.append(Begin(fault))
+            state.begun += 1
+            return End(state.begun - 1)
+
+        first, second = (SubmitNowait(author, (order,)) for order in self.orders)
+        if self.restarts_first:
+            restart = begin(Leave(author))
+            steps += restart, RunFor(_SIGNING_MS)
+        together = begin(Partition((author, self.holder)))
+        steps += first, RunFor(_DELIVERY_MS)
+        restart = begin(self.stop)
+        steps.append(together)
+        apart = begin(Partition((self.holder,)))
+        steps += restart, RunFor(_SIGNING_MS), second, RunFor(_DELIVERY_MS), apart
+        return steps
+
+
+def check_nothing_held_is_lost(stores: Mapping[int, tuple[PeerView, Iterable[Entry]]]) -> None:
+    """Check converged peers without witnesses, given by index with the entries that they have
+    stored: each has every entry that any of them has stored of another key.
+    """
+    longest: dict[LogId, tuple[int, int]] = {}  # the last seq, and its holder
+    for index, (peer, entries) in stores.items():
+        for entry in entries:
+            if entry.key != peer.peer_id and entry.seq > longest.get(entry.author, (-1, 0))[0]:
+                longest[entry.author] = entry.seq, index
+    for index, (peer, _) in stores.items():
+        for log, (seq, holder) in longest.items():
+            head = peer.replica.head(log)
+            assert seq < head.length, (
+                f"an order is lost: peer {holder} has stored entry {numbered(log, seq)[1]} of "
+                f"{short(log)}, and peer {index} "
+                + ("lacks it" if head.forked_at is None else "holds a proof that voids it")
+            )
