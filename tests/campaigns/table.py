@@ -50,6 +50,7 @@ IN_PROCESS = SIMULATOR | {
     "open-tiny": Campaign("open.campaign:play_tiny", TINY_SUMMARY),
     "repeats": Campaign("simulated.repeats:play_history", "a key's logs repeat each other's calls"),
     "byzantine": Campaign("byzantine.campaign:play_case", "one peer's messages are rewritten"),
+    "further-logs": Campaign("byzantine.further_logs:play_seed", "a liar begins many logs"),
     "requests": Campaign("byzantine.requester:play_seed", "a member floods the autopilot"),
 }
 CAMPAIGNS = IN_PROCESS | {

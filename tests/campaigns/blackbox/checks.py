@@ -2,14 +2,15 @@
 
 One exception applies throughout. A peer that lost its store recovers its own log from other peers,
 so it may be unaware of an entry that some peer lacked at the time of the loss
-(``_may_have_lost_entry``).
+(``_may_have_lost_entry``). Without witnesses, it then neither forks nor loses that entry, and a
+call that it signs again still acts once.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
-from itertools import product
+from itertools import pairwise, product
 from math import inf
 
 from campaigns.blackbox.bills import BillChecker
@@ -121,6 +122,7 @@ class Checker:
 
     def _check_forks(self) -> None:
         for author in self.reference.forked:
+            require(self.reference.genesis.witnesses, "no accident forks a log", author.hex())
             was_wiped = self._tap.wiped_s(author, after_s=0) < inf
             require(was_wiped, "only a lost store forks a log", author.hex())
 
@@ -128,7 +130,7 @@ class Checker:
 
     def _check_intent(self, intent: Intent) -> None:
         logged = self._logged(intent)
-        require(len(logged) <= 1, "a retry acts once", f"{intent.command} is at {logged}")
+        self._check_acts_once(intent, logged)
         for attempt in intent.attempts:
             if attempt.outcome == "stored":
                 self._check_acknowledged(intent, attempt, logged)
@@ -142,6 +144,19 @@ class Checker:
                     "receipts knows every submitted call",
                     f"no receipt for {command.command_id} at {denied_s:.3f} s",
                 )
+
+    def _check_acts_once(self, intent: Intent, logged: list[Logged]) -> None:
+        """Check that a call is signed again only in another log, by a peer that may have lost it,
+        and is then rejected. A second cancel finds its order closed.
+        """
+        rule, detail = "a retry acts once", f"{intent.command} is at {logged}"
+        require(len({command.entry.author for command in logged}) == len(logged), rule, detail)
+        for earlier, later in pairwise(logged):
+            signed_s = self._tap.signed_s[later.entry.id]
+            require(self._may_have_lost_entry(earlier, signed_s), rule, detail)
+        acting = [command for command in logged if command.command_id not in self.reference.repeats]
+        require(len(acting) <= 1 or isinstance(intent.command, gb.CancelOrder), rule, detail)
+        self._counts["calls signed again"] += max(0, len(logged) - 1)
 
     def _check_receipts(self, intent: Intent, command: Logged) -> None:
         """Check that lookups and retries of a command keep yielding its receipt, even after market
@@ -200,11 +215,12 @@ class Checker:
 
     def _check_acknowledged(self, intent: Intent, attempt: Attempt, logged: list[Logged]) -> None:
         rule, receipt = "every acknowledged order is accounted for", attempt.receipt
-        if [command.command_id for command in logged] != [receipt.command_id]:
+        named = [command for command in logged if command.command_id == receipt.command_id]
+        if not named:
             is_excused = attempt.result is None and self._may_be_lost(intent.author, attempt)
             require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
             return
-        (command,) = logged
+        (command,) = named
         require(self._is_signed_form(intent, command), rule, f"{intent.command} became {command}")
         if (result := attempt.result) is not None:
             order_id = receipt.order_id
@@ -234,9 +250,9 @@ class Checker:
 
     def _may_have_lost_entry(self, command: Logged, time_s: float) -> bool:
         entry = command.entry
-        wiped_s = self._tap.wiped_s(entry.author, after_s=self._tap.signed_s[entry.id])
+        wiped_s = self._tap.wiped_s(entry.key, after_s=self._tap.signed_s[entry.id])
         holders = self._tap.holders(entry.id, before_s=wiped_s, at_s=time_s)
-        del holders[entry.author]
+        del holders[entry.key]
         return wiped_s <= time_s and not all(holders.values())
 
     def _check_cancels(self) -> None:

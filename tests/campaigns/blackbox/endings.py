@@ -36,7 +36,7 @@ class Endings:
             with ended_by(ending) as end:
                 async with gb.open_peer(genesis, keypair, **options) as peer:
                     self._peers.append(peer)
-                    stored_length = peer.replica.head(peer.peer_id).length
+                    stored = {log.author: log.length for log in peer.replica.logs.values()}
                     yield peer  # a crash raises here
                     logger.addFilter(record)
                     await end()
@@ -45,17 +45,18 @@ class Endings:
         if not self._is_checked:
             self._counts[f"stops by {ending}"] += 1
             self._counts["warnings at stops"] += len(warnings)
-            if self._has_unsent(peer, stored_length) and not warnings:
+            if self._has_unsent(peer, stored) and not warnings:
                 self._silent_losses.append(f"{peer!r} after {ending}")
 
-    def _has_unsent(self, peer: gb.Peer, stored_length: int) -> bool:
-        log = peer.replica.logs.get(peer.peer_id)
+    def _has_unsent(self, peer: gb.Peer, stored: dict[bytes, int]) -> bool:
+        log = peer.replica.logs.get(peer.replica.writing.log)
         if log is None or log.is_closed or log.proof:
             return False
         others = [other for other in self._peers if other.peer_id != peer.peer_id]
-        heads = [other.replica.head(peer.peer_id) for other in others]
+        heads = [other.replica.head(log.author) for other in others]
         if any(other.replica.is_closed(peer.peer_id) or other.proofs() for other in others):
             return False  # they may have dropped what they had confirmed
+        stored_length = stored.get(log.author, 0)
         sent_length = max(stored_length, log.sealed_length, *(head.length for head in heads))
         return any(entry.kind == KIND_COMMANDS for entry in log.between(sent_length, log.length))
 

@@ -22,6 +22,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Instruction, decode_calls
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
 from gossipbook.log.seal import NO_SEAL
+from gossipbook.log_ids import numbered
 from gossipbook.market_data import Position
 from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.final_position import unpack_position
@@ -70,7 +71,8 @@ class Reference:
         entries = _entries_up_to(tap, [head.head_id for head in peer.replica.frontier.heads()])
         self.forked = {proof.author: proof.seq for proof in peer.proofs()}
         self.ended = {author for author in peer.replica.logs if peer.replica.is_closed(author)}
-        self.ended |= set(self.forked)
+        if genesis.witnesses:
+            self.ended |= set(self.forked)
         self.seals: list[AfterSeal] = []
         """The state after each seal, by its number."""
         seals = _seals_up_to(tap, peer.replica.sealed.id)
@@ -88,14 +90,20 @@ class Reference:
         self.predecessors = self.seals[-1].predecessors
         self.revisions = tuple(self.markets.listings.revisions)
         self.commands: dict[gb.PeerId, list[Logged]] = defaultdict(list)
-        for entry in sorted(entries, key=lambda entry: entry.seq):
-            self.commands[entry.author] += _commands_in(entry, peer.genesis.revisions)
+        for entry in sorted(entries, key=lambda entry: (tap.signed_s[entry.id], entry.seq)):
+            self.commands[entry.key] += _commands_in(entry, peer.genesis.revisions)
         self.orders = {
             order.order_id: order
             for naive in self.markets.values()
             for order in naive.all_statuses().values()
         }
         """The last status of each order."""
+        self.repeats = {
+            outcome.command_id
+            for naive in self.markets.values()
+            for outcome, *_ in naive.events
+            if isinstance(outcome, gb.Rejected) and outcome.reason == "repeated"
+        }
         self.listings = list(decode_approvals(entries, [Tag.LISTING]))
         approvals = {entry.payload for entry in entries if entry.kind != KIND_COMMANDS}
         length = len(self.seals) + len(entries) + sum(map(len, self.commands.values()))
@@ -276,9 +284,10 @@ def _commands_in(entry: Entry, revisions: tuple[gb.Market, ...]) -> list[Logged]
     if entry.kind != KIND_COMMANDS:
         return []
     instructions, client_ids = decode_calls(entry.payload, len(revisions))
+    key, number = numbered(entry.author, entry.seq)
     return [
         Logged(
-            gb.CommandId(revisions[instruction.market].symbol, entry.author, entry.seq, index),
+            gb.CommandId(revisions[instruction.market].symbol, key, number, index),
             instruction,
             client_ids[index] if client_ids else 0,
             entry,

@@ -470,7 +470,7 @@ def check_case(case: Case) -> Counter[str]:
     history = _empty_history(schedule)
     indices = range(max(1, schedule.peers - 1))
     counts = Counter(type(fault).__name__ for fault in schedule.faults)
-    counts["wipes"] = sum(getattr(fault, "store", "") == "lost" for fault in schedule.faults)
+    counts["wipes"] = sum(getattr(fault, "store", "kept") != "kept" for fault in schedule.faults)
 
     listings = [
         fault.market for fault in schedule.faults if isinstance(fault, testing.MarketListing)

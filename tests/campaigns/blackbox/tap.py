@@ -32,7 +32,7 @@ class Tap:
         return store
 
     def wiped_s(self, author: gb.PeerId, *, after_s: float) -> float:
-        """Return when the author next started with an empty store; infinity if never."""
+        """Return when the author next started with an empty or stale store; infinity if never."""
         starts_s = [store.opened_s for store in self._stores if store.owner == author]
         return min([start_s for start_s in starts_s[1:] if start_s >= after_s], default=inf)
 
@@ -74,7 +74,7 @@ class _TappedStore:
     def _count_revisions(self, transaction) -> None:
         peer = self._tap.running.get(self.owner)
         for entry in transaction.entries:
-            if peer is not None and entry.author == self.owner:
+            if peer is not None and entry.key == self.owner:
                 self._tap.revision_counts.setdefault(entry.id, len(peer.genesis.revisions))
 
     def _record(self, transaction) -> None:

@@ -32,7 +32,9 @@ from gossipbook.gossip.forks import ForkProofs
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
+from gossipbook.log.frontier import Head
 from gossipbook.log.seal import UpgradeSeal
+from gossipbook.log_ids import further_log
 from gossipbook.merkle import hash_bytes
 from gossipbook.overlay.peer_exchange import MAX_PEERS, Peers
 from gossipbook.protocol.messages import encode_message
@@ -238,6 +240,29 @@ class Crowd(Brief):
 
 
 @dataclass(frozen=True, repr=False)
+class Branch(Brief):
+    """The liar begins a further log, which no network with witnesses accepts. It sends an entry of
+    that log, its head, or the proof of a fork in it.
+    """
+
+    at: str = "trade"
+    sends: Literal["entry", "head", "proof"] = "entry"
+
+    def begin(self, cluster):
+        signer = cluster.liar.signer
+        log = further_log(signer.peer_id, count=0, random=self.at.encode())
+        body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, (), _order(price=1))
+        (entry,) = signer.sign_chain(0, NO_ENTRY, [body], log)
+        frames = {
+            "entry": encode_message(News((encode_run([entry]),))),
+            "head": encode_message(News((), (Head(log, 1, entry.id),))),
+            "proof": _fork_frame(signer, entry),
+        }
+        cluster.broadcast(frames[self.sends])
+        return 0.1
+
+
+@dataclass(frozen=True, repr=False)
 class Misstate(Brief):
     """The liar makes false statements about names and key successions. Before that, the honest
     witnesses name the trader, so that there is a roster to corrupt and to repeat.
@@ -429,8 +454,9 @@ class Squat(Brief):
 
 LIES = get_args(Misstate.__annotations__["lie"])
 FALSE_OFFERS = get_args(Misoffer.__annotations__["how"])
+BRANCHES = get_args(Branch.__annotations__["sends"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat)
+ACTS += (Branch, Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat)
 
 
 def _publish(cluster, entries, runs_of):
@@ -446,7 +472,7 @@ def _publish(cluster, entries, runs_of):
 def _fork_frame(signer, entry):
     """Return a frame with the proof that the signer has also signed another entry in this place."""
     body = Entry(entry.hlc, KIND_COMMANDS, (), _order(price=2))
-    (other,) = signer.sign_chain(entry.seq, entry.prev, [body])
+    (other,) = signer.sign_chain(entry.seq, entry.prev, [body], entry.author)
     proof = prove_fork(signer.network_id, signed_header(entry), signed_header(other))
     return encode_message(ForkProofs((proof.encode(),)))
 

@@ -38,12 +38,12 @@ class Signer(NamedTuple):
     def peer_id(self):
         return self.keypair.peer_id
 
-    def sign_chain(self, seq, prev, bodies):
-        """Return consecutive entries with these bodies."""
+    def sign_chain(self, seq, prev, bodies, log=None):
+        """Return consecutive entries with these bodies, by default of the first log."""
         entries = []
         for offset, body in enumerate(bodies):
             place = {"network_id": self.network_id, "seq": seq + offset, "prev": prev}
-            entries.append(sign_entry(self.keypair, **place, **body._asdict()))
+            entries.append(sign_entry(self.keypair, log=log, **place, **body._asdict()))
             prev = entries[-1].id
         return entries
 

@@ -168,7 +168,7 @@ class Liar:
     def _entry_rules(self):
         return (*self._rules["Commands"], *self._rules["Approval"], *self._rules["Entry"])
 
-    def sign_entry(self, keypair, *, network_id, seq, prev, **fields):
+    def sign_entry(self, keypair, *, network_id, log, seq, prev, **fields):
         """Stand in for the product's ``sign_entry``, and apply the rules if the liar signs."""
         body = Entry(**fields)
         if keypair.peer_id == self.signer.peer_id:
@@ -177,7 +177,8 @@ class Liar:
                 if not is_spent and (rewritten := self._rewriter.rewrite_entry(body, rule)) != body:
                     body = rewritten
                     self._record(rule, "log")
-        return sign_entry(keypair, network_id=network_id, seq=seq, prev=prev, **body._asdict())
+        place = {"network_id": network_id, "log": log, "seq": seq, "prev": prev}
+        return sign_entry(keypair, **place, **body._asdict())
 
 
 def name_of(frame):

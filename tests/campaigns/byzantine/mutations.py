@@ -4,6 +4,7 @@ from collections import defaultdict
 
 from campaigns.byzantine.fields import FIELDS
 
+from gossipbook.log_ids import is_log_id
 from gossipbook.overlay.status_flags import StatusFlag, ping_token
 
 MUTATIONS = {
@@ -93,4 +94,4 @@ class Mutator:
 
 
 def _is_keyed(item):
-    return isinstance(item, tuple) and type(item[0]) is bytes and len(item[0]) == 32
+    return isinstance(item, tuple) and type(item[0]) is bytes and is_log_id(item[0])

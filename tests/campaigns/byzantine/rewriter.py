@@ -15,6 +15,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, decode_run, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import SKIP, Seal, Vote
+from gossipbook.log_ids import further_log
 from gossipbook.merkle import hash_bytes
 from gossipbook.overlay.tunnels import Seeking
 from gossipbook.protocol.messages import Votes, decode_message, encode_message
@@ -39,6 +40,9 @@ class Rewriter:
     def rewrite_frame(self, frame, rule):
         """Return the frame with the rule applied; unchanged if the result cannot be encoded."""
         message = decode_frame(frame)
+        if rule.path.startswith("YourHead.further"):  # with witnesses, no honest list has a head
+            log = further_log(message.head.author, count=0, random=b"invented")
+            message = message._replace(further=(Head(log, 1, hash_bytes(b"invented")),))
 
         def build(extent):
             changed = self._change(message, root_of(rule.path), rule, extent)

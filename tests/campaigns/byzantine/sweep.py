@@ -11,7 +11,9 @@ from typing import NamedTuple
 from zlib import crc32
 
 from campaigns.byzantine.acts import (
+    BRANCHES,
     LIES,
+    Branch,
     Burst,
     Crowd,
     Equivocate,
@@ -157,6 +159,7 @@ CLAIMS = [
     if field.shape == "number"
     and root_of(path) in ("YourHead", "Compare", "AllHeads")
     and not path.endswith("forked_at")
+    and not path.startswith("YourHead.further")  # with witnesses, these get the liar banned
 ]
 """The rules that overstate a number in the first messages on a link."""
 
@@ -255,6 +258,11 @@ def _lures():
         yield Case(0, World(is_open=True, has_guests=has_guests), acts=(Lure(),))
 
 
+def _branches():
+    for sends, is_open in product(BRANCHES, [False, True]):
+        yield Case(0, World(is_open=is_open), acts=(Branch(sends=sends),))
+
+
 def _squats():
     yield Case(0, World(is_open=True), acts=(Squat(),))
     yield Case(0, World(has_nat=True, store="lost"), acts=(Squat(),))
@@ -269,6 +277,7 @@ def act_shards():
         "forked long bursts": _forked_bursts(entries=COUNTS[-1] + 1),
         "forked large bursts": _forked_bursts(size_bytes=SIZES_BYTES[-1] + 1),
         "twins": _twins(),
+        "branches": _branches(),
         "misstatements": _misstatements(),
         "fresh links": _fresh_links(),
         "departures": _departures(),

@@ -4,7 +4,17 @@ from dataclasses import replace
 
 import pytest
 from campaigns.__main__ import main
-from campaigns.byzantine.acts import Burst, Crowd, Misstate, Mistime, Relink, Squat, Twin, Vanish
+from campaigns.byzantine.acts import (
+    Branch,
+    Burst,
+    Crowd,
+    Misstate,
+    Mistime,
+    Relink,
+    Squat,
+    Twin,
+    Vanish,
+)
 from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
@@ -22,6 +32,7 @@ SAMPLE = {
     "twin": Case(1, World(changes=("promote",)), acts=(Twin(side=(0, 1)),)),
     "burst": Case(2, acts=(Burst(entries=257, due_s=0.5, fork_after_s=0.1),)),
     "crowd": Case(3, World("member", is_open=True), acts=(Crowd(authors=9, forks=True),)),
+    "further log": Case(16, World("member", is_open=True), acts=(Branch(),)),
     "statements": Case(5, acts=(Misstate(),)),
     "incidents": Case(6, World("member", incidents=INCIDENTS), acts=(Mistime(by_s=-55),)),
     "guests": Case(

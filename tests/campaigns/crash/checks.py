@@ -12,8 +12,9 @@ Each violation is returned as a message that identifies the entry or the seal.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 
 from campaigns.crash.journal import (
     LOST,
@@ -30,6 +31,7 @@ from gossipbook.book.payload import decode_payload, encode_payload
 from gossipbook.identity import short
 from gossipbook.log.entry import NO_ENTRY, Entry, signature_is_valid
 from gossipbook.log.seal import ACCEPT, STATE, Seal
+from gossipbook.log_ids import numbered
 from gossipbook.replica.replica import Replica
 
 
@@ -58,16 +60,17 @@ class Tally:
 
 
 def check_own_log(log: Sequence[Entry], observations: Observations) -> list[str]:
-    """Return the violations in the peer's own log."""
-    orders = orders_of(log)
+    """Return the violations in the peer's own logs, which are given one after the other."""
+    entries = {numbered(entry.author, entry.seq)[1]: entry for entry in log}
+    orders = dict(zip(entries, orders_of(log), strict=True))
     return [
         *_chain_violations(log),
-        *_acknowledgement_violations(log, orders, observations),
-        *_replication_violations(log, observations),
+        *_acknowledgement_violations(entries, orders, observations),
+        *_replication_violations(entries, observations),
         *_refusal_violations(orders, observations),
         *[
             f"order {order} appears {count} times in the log"
-            for order, count in Counter(order for entry in orders for order in entry).items()
+            for order, count in Counter(chain.from_iterable(orders.values())).items()
             if count > 1
         ],
     ]
@@ -155,26 +158,27 @@ def orders_of(log: Sequence[Entry]) -> list[list[str]]:
 
 def _chain_violations(log: Sequence[Entry]) -> list[str]:
     violations = []
-    head = NO_ENTRY
-    for seq, entry in enumerate(log):
+    ends: dict[bytes, tuple[int, bytes]] = {}
+    for entry in log:
+        seq, head = ends.get(entry.author, (0, NO_ENTRY))
         if (entry.seq, entry.prev) != (seq, head):
             violations.append(f"entry {seq} does not continue the one before it: {entry!r}")
-        head = entry.id
+        ends[entry.author] = seq + 1, entry.id
     newest = log[-16:]  # each signature check takes 60 us
     violations += [
         f"entry {entry.seq}: its signature is bad"
         for entry in newest
-        if not signature_is_valid(entry.author, entry.id, entry.signature)
+        if not signature_is_valid(entry.key, entry.id, entry.signature)
     ]
     return violations
 
 
 def _acknowledgement_violations(
-    log: Sequence[Entry], orders: Sequence[Sequence[str]], observations: Observations
+    log: Mapping[int, Entry], orders: Mapping[int, Sequence[str]], observations: Observations
 ) -> list[str]:
     violations = []
     for ack in observations.acknowledged:
-        if ack.seq >= len(log):
+        if ack.seq not in log:
             violations.append(f"{ack} is lost: the log has {len(log)} entries")
         elif ack.entry_id not in (log[ack.seq].id.hex(), NO_ENTRY.hex()):  # a checkpoint has no ids
             violations.append(f"{ack}: another entry has its seq, {log[ack.seq].id.hex()}")
@@ -183,10 +187,10 @@ def _acknowledgement_violations(
     return violations
 
 
-def _replication_violations(log: Sequence[Entry], observations: Observations) -> list[str]:
+def _replication_violations(log: Mapping[int, Entry], observations: Observations) -> list[str]:
     violations = []
     for seq, entry_id in dict.fromkeys(observations.seen):
-        if seq >= len(log):
+        if seq not in log:
             violations.append(f"entry {seq} ({entry_id}) was sent to other peers, but is lost")
         elif log[seq].id.hex() != entry_id:
             violations.append(
@@ -195,10 +199,12 @@ def _replication_violations(log: Sequence[Entry], observations: Observations) ->
     return violations
 
 
-def _refusal_violations(orders: Sequence[Sequence[str]], observations: Observations) -> list[str]:
+def _refusal_violations(
+    orders: Mapping[int, Sequence[str]], observations: Observations
+) -> list[str]:
     return [
         f"order {order} was {observations.refused[order]}, but is in entry {seq}"
-        for seq, entry in enumerate(orders)
+        for seq, entry in orders.items()
         for order in entry
         if observations.refused.get(order) in (ROLLED_BACK, WITHDRAWN)
     ]

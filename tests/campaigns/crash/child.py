@@ -42,6 +42,7 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook.consensus.eligibility import Fact
+from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, decode_run
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 
@@ -337,10 +338,15 @@ class Process:
 
 
 def own_log(submitter: gb.Peer, observations: Observations) -> list[Entry]:
-    """Return the submitter's complete log, taking pruned entries from the journal."""
-    log = submitter.replica.logs.get(SUBMITTER.peer_id)
-    if log is None:
-        return []
+    """Return the entries of all the submitter's logs, one log after the other. Without witnesses,
+    each process begins a log, since its memory network has no pens.
+    """
+    logs = submitter.replica.key_logs.of(SUBMITTER.peer_id)
+    return [entry for log in logs for entry in _whole_log(submitter, log, observations)]
+
+
+def _whole_log(submitter: gb.Peer, log: AuthorLog, observations: Observations) -> list[Entry]:
+    """Take the pruned entries from the journal."""
     pruned: list[Entry] = []
     entry_id = log.begin_at(log.first).head_id
     while (written := observations.written.get(entry_id.hex())) is not None:

@@ -63,7 +63,7 @@ class Observations:
     repeated: dict[str, str]
     """The outcome of each retried order: STORED, LOST (the retry placed it) or TOO_OLD."""
     seen: Sequence[tuple[int, str]]
-    """The (seq, entry id) of each entry that another peer received, in order of arrival."""
+    """The (number, entry id) of each entry that another peer received, in order of arrival."""
     written: dict[str, str]
     """The entries that other peers received, by id, each in its wire encoding."""
     voted: Sequence[Voted]

@@ -18,6 +18,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry, encode_run
 from gossipbook.log.verification import Verifier
+from gossipbook.log_ids import numbered
 from gossipbook.protocol.messages import decode_message
 from gossipbook.sync.checkpoints import StateVotes
 
@@ -35,8 +36,9 @@ class RecordingVerifier(Verifier):
     def check(self, entries: Iterable[Entry]) -> list[Entry | None]:
         checked = super().check(entries)
         for entry in checked:
-            if entry is not None and entry.author == self._author:
-                self._journal.seen(entry.seq, entry.id.hex(), encode_run([entry]).hex())
+            if entry is not None and entry.key == self._author:
+                _, number = numbered(entry.author, entry.seq)
+                self._journal.seen(number, entry.id.hex(), encode_run([entry]).hex())
         return checked
 
 

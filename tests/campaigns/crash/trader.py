@@ -27,6 +27,7 @@ from campaigns.crash.journal import (
 
 import gossipbook as gb
 from gossipbook.book.payload import decode_payload, encode_payload, to_instructions, user_command
+from gossipbook.log_ids import located
 
 SHORT_TIMEOUT_S = 0.005
 """The short timeout that one ``submit`` call in ten is given, so that it may be cancelled."""
@@ -60,7 +61,7 @@ class Trader:
         undecided.
         """
         for client_id, names in self._journal.read().unanswered.items():
-            length = self._peer.replica.head(self._peer.peer_id).length
+            lengths = {log.author: log.length for log in self._peer.replica.logs.values()}
             try:
                 receipts = await self._submit([self._command(name) for name in names], client_id)
             except gb.ClientIdTooOld:
@@ -68,7 +69,8 @@ class Trader:
             except gb.StoreError as error:
                 self._refused(error)  # the next process retries the call
             else:
-                stored = receipts[0].command_id.seq < length
+                log, seq = located(self._peer.peer_id, receipts[0].command_id.seq)
+                stored = seq < lengths.get(log, 0)
                 self._acknowledged(names, receipts)
                 self._journal.repeated(names, STORED if stored else LOST)
 

@@ -13,8 +13,9 @@ from typing import Any, TypeVar
 from campaigns.fuzz.draws import Draws
 from campaigns.fuzz.harness import FLAG_SHIFT, Side
 from campaigns.fuzz.pool import NOW_MS, Pool
-from reference.authors import fresh
+from reference.authors import at, buy, fresh
 
+from gossipbook.book.payload import encode_payload
 from gossipbook.consensus.witness_status import CannotVote
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
@@ -30,12 +31,14 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
+from gossipbook.log_ids import LogId, further_log
 from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
+from gossipbook.replica.key_logs import MAX_HOLDING_LOGS
 from gossipbook.replica.seal_builder import SealBuilder
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.totals_download import GetSums, SumsPart
@@ -72,16 +75,12 @@ class Grammar:
                 some(self.head), self.random.below(ALL_PARTS + 1), self._coin()
             ),
             lambda: messages.GetHeads(self._bytes(2_048)),
-            lambda: messages.GetIds(self._author(), some(number, least=1, most=16)),
-            lambda: messages.Ids(
-                self._author(), some(lambda: (number(), self._bytes(32)), most=16)
-            ),
+            lambda: messages.GetIds(self._log(), some(number, least=1, most=16)),
+            lambda: messages.Ids(self._log(), some(lambda: (number(), self._bytes(32)), most=16)),
             lambda: messages.Ping(number(), number()),
             lambda: messages.Pong(number(), number()),
             lambda: messages.Peers(some(lambda: (self._author(), self._address()))),
-            lambda: messages.YourHead(
-                self.head()._replace(author=self.random.choice(self._everyone))
-            ),
+            self.your_head,
             lambda: messages.ForkProofs(self.proofs()),
             lambda: messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(0, 0),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
@@ -123,7 +122,7 @@ class Grammar:
 
     def run(self) -> bytes:
         """Draw an encoded run of entries, usually from a presigned log, and sometimes forged."""
-        author = self.random.choice(self._pool.authors)
+        author = self.random.choice(self._pool.log_ids)
         how = self.random.below(256)
         entries = self._pool.entries_of(author, how & 3)
         first = self.random.below(len(entries))
@@ -138,7 +137,7 @@ class Grammar:
     def _run_from_state(self) -> bytes:
         """Draw entries that the receiver already has, or a new entry at an arbitrary position."""
         random, replica = self.random, self.side.replica
-        log = replica.logs.get(self._author())
+        log = replica.logs.get(self._log())
         if log is not None and log.entries and self._coin():
             first = random.below(len(log.entries))
             return encode_run(log.entries[first : first + 1 + random.below(5)])
@@ -158,10 +157,41 @@ class Grammar:
         )
         return encode_run([entry])
 
-    def head(self) -> Head:
+    def many_logs(self) -> tuple[bytes, ...]:
+        """Draw one entry in each of many further logs of the attacker: due, dated ahead, or after a
+        gap. A later draw with another seq fills that gap, or forks.
+        """
+        random, genesis = self.random, self.side.replica.genesis
+        seq, first = random.below(2), random.below(4) * MAX_HOLDING_LOGS
+        hlc = random.choice([at(NOW_MS), at(NOW_MS + 15_000), HIGHEST])
+        entries = [
+            sign_entry(
+                self.keypair,
+                log=further_log(self.keypair.peer_id, count=1, random=number.to_bytes(4)),
+                network_id=genesis.network_id,
+                seq=seq,
+                prev=EntryId(b"gap".ljust(32)) if seq else NO_ENTRY,
+                hlc=hlc,
+                payload=encode_payload([buy(100)], [1]),
+            )
+            for number in range(first, first + random.choice([2, MAX_HOLDING_LOGS + 1]))
+        ]
+        return tuple([encode_run([entry]) for entry in entries])
+
+    def your_head(self) -> messages.YourHead:
+        """Draw a report of somebody's logs, which may list further ones, true or invented."""
+        head = self.head()._replace(author=self.random.choice(self._everyone))
+        if not self._pool.has_further_logs:
+            return messages.YourHead(head)
+        known = [log.author for log in self.side.replica.key_logs.of(head.author)]
+        logs = [further_log(head.author, count=0, random=b"invented"), *known]
+        further = self._some(lambda: self.head(self._one_of(logs)))
+        return messages.YourHead(head, further, self._number())
+
+    def head(self, log: LogId | None = None) -> Head:
         """Draw a log head: the true one, one near it, or one far beyond any log."""
         random = self.random
-        head = self.side.replica.head(self._author())
+        head = self.side.replica.head(log or self._log())
         if random.below(4) == 0:
             return head
         length = random.choice([0, 1, 2, head.length, head.length + 1, HIGHEST - 4])
@@ -170,7 +200,7 @@ class Grammar:
 
     def proofs(self) -> tuple[bytes, ...]:
         """Draw fork proofs, sometimes including one with an invalid signature."""
-        proofs = self._pool.proofs[self.random.choice(self._pool.authors)]
+        proofs = self._pool.proofs[self.random.choice(self._pool.log_ids)]
         chosen = self.random.sample(proofs, 1 + self.random.below(3))
         if self.random.below(4) == 1:
             proof = self.random.choice(proofs)
@@ -286,13 +316,18 @@ class Grammar:
     def _author(self) -> PeerId:
         return self._one_of(self._everyone) or PeerId(self._bytes(32))
 
+    def _log(self) -> LogId:
+        if self._pool.has_further_logs and self._coin():
+            return self.random.choice([*self._pool.log_ids, *self.side.replica.logs])
+        return self._author()
+
     def _address(self) -> bytes:
         return self._one_of(ADDRESSES) or self._bytes(20)
 
     def _one_of(self, known: Sequence[T]) -> T | None:
         """Draw an element of ``known``, or None."""
-        at = self.random.below(len(known) + 1)
-        return known[at] if at < len(known) else None
+        place = self.random.below(len(known) + 1)
+        return known[place] if place < len(known) else None
 
     def _root(self) -> bytes:
         match self.random.below(4):
@@ -304,9 +339,9 @@ class Grammar:
                 return bytes(32)
         return self._bytes(32)
 
-    def _range(self) -> tuple[PeerId, int, int]:
+    def _range(self) -> tuple[LogId, int, int]:
         random = self.random
-        return self._author(), random.choice([0, 1, 5, 1 << 61]), 1 + random.below(5_000)
+        return self._log(), random.choice([0, 1, 5, 1 << 61]), 1 + random.below(5_000)
 
     def _cuts(self) -> tuple[Cut, ...]:
         """Draw a list of cuts (log prefixes): the receiver's recent ones, some omitted or with a

@@ -37,8 +37,9 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
-from gossipbook.log.entry import EntryId, decode_run
+from gossipbook.log.entry import Entry, EntryId, decode_run
 from gossipbook.log.verification import Verifier
+from gossipbook.log_ids import numbered
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import Message, News, decode_message
@@ -47,6 +48,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
 from gossipbook.signing.first_state import Start
+from gossipbook.signing.pens import SimulatedPens
 from gossipbook.sim.simulated_peer import SimulatedStore
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.util.limits import drop_oldest
@@ -173,7 +175,9 @@ class Side(PeerView):
     watched: bool
     seed: int
     may_fork: bool
-    """Whether the side's log may fork, because its key is stolen or its store was rolled back."""
+    """Whether the side's log may fork, because its key is stolen, or because its store was rolled
+    back in a network with witnesses.
+    """
     clock_offset_us: int = 0
     store: SimulatedStore = field(default_factory=SimulatedStore)
     transaction: int = 0
@@ -192,18 +196,19 @@ class Side(PeerView):
     checked: set[EntryId] = field(default_factory=set)
     """The ids of the entries that the side has signed, or whose signature it has verified."""
     on_disk: dict[int, EntryId] = field(default_factory=dict)
-    """The ids of the own entries that the side has signed and persisted, by seq."""
+    """The ids of the own entries that the side has signed and persisted, by number."""
     unwritten: set[EntryId] = field(default_factory=set)
     own_length: int = 0
-    """The persisted length of the own log, including entries recovered from other peers."""
+    """The persisted length of the own first log, including entries recovered from other peers."""
     corrupted: set[int] = field(default_factory=set)
-    """The seqs in ``on_disk`` whose entries were later lost to corruption."""
+    """The numbers in ``on_disk`` whose entries were later lost with a part of the store."""
     _links_given: int = 0
     _submits_given: int = 0
 
     def __post_init__(self) -> None:
         self.index, self.address = self.name, self.name.encode()
         self._votes = DurableVotes(self.harness.genesis, self.keypair.peer_id)
+        self._pens = SimulatedPens(self.keypair.peer_id)
         self.start()
 
     # ---------------------------------------------------------------- PeerView interface
@@ -235,6 +240,7 @@ class Side(PeerView):
             bootstrap=self.contacts,
             stored=stored,
             start=Start(alone=self.alone),
+            pens=self._pens,
             config=self.harness.config,
         )
         self.readers: dict[str, Reader] = {}
@@ -264,21 +270,23 @@ class Side(PeerView):
     def restore_backup(self, *, keep_entries: int) -> None:
         """Roll the stopped side's store back to an old backup, which the side cannot detect."""
         self._truncate_store(keep_entries)
-        own_id = self.keypair.peer_id
-        self.on_disk = {
-            entry.seq: entry.id for entry in self.store.entries if entry.author == own_id
-        }
-        self.own_length = max([seq + 1 for seq in self.on_disk], default=0)
-        self.corrupted.clear()
-        self.may_fork = True
+        left = self._own_entries()
+        first_seqs = [entry.seq for entry in left.values() if entry.author == entry.key]
+        self.own_length = max(first_seqs, default=-1) + 1
+        if self.genesis.witnesses:
+            self.on_disk = {number: entry.id for number, entry in left.items()}
+            self.may_fork = True
+        self.corrupted = self.on_disk.keys() - left.keys()
 
     def corrupt_store(self, *, keep_entries: int) -> None:
         """Remove entries from the stopped side's store, which still records the own log's
         length."""
         self._truncate_store(keep_entries)
+        self.corrupted = self.on_disk.keys() - self._own_entries().keys()
+
+    def _own_entries(self) -> dict[int, Entry]:
         own_id = self.keypair.peer_id
-        left = {entry.seq for entry in self.store.entries if entry.author == own_id}
-        self.corrupted = self.on_disk.keys() - left
+        return {_number_of(entry): entry for entry in self.store.entries if entry.key == own_id}
 
     def _truncate_store(self, keep_entries: int) -> None:
         """Keep only the first ``keep_entries`` entries.
@@ -296,6 +304,7 @@ class Side(PeerView):
         assert not self.links, "a link is open after Leave"
         while self.store.pending:
             self.complete_write()
+        self.protocol.own.leave_pen()
         self.crash()
         self.start()
 
@@ -370,7 +379,7 @@ class Side(PeerView):
         write = self.store.pending[0].write
         if write.signed:
             (entry,) = write.entries
-            persisted = self.on_disk.setdefault(entry.seq, entry.id)
+            persisted = self.on_disk.setdefault(_number_of(entry), entry.id)
             assert persisted == entry.id, (
                 f"seq {entry.seq} was signed twice, and both are on the disk"
             )
@@ -528,8 +537,8 @@ class Side(PeerView):
         write = persist.write
         if write.signed:
             (entry,) = write.entries
-            assert entry.author == self.keypair.peer_id
-            assert entry.seq not in self.on_disk, f"seq {entry.seq} is signed again"
+            assert entry.key == self.keypair.peer_id
+            assert _number_of(entry) not in self.on_disk, f"seq {entry.seq} is signed again"
             assert not self.unwritten, "a second own entry is in flight"
             self.unwritten.add(entry.id)
             self.checked.add(entry.id)
@@ -545,3 +554,7 @@ class Side(PeerView):
             blamed = drop.violation or "broke a rule" in drop.reason
             assert not blamed, f"an honest peer was dropped: {drop.reason}"
             remote.pipe.put(self.harness.other(self).name, None)
+
+
+def _number_of(entry: Entry) -> int:
+    return numbered(entry.author, entry.seq)[1]

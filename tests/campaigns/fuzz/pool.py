@@ -7,6 +7,9 @@ signed in advance::
              \\        \\-- 3'-- 4'                       backdated to the network's start
               \\-- 1"-- 2"                              dated at the maximum timestamp
     0°                                                 dated before the network's start
+
+An author's further logs have the same shape, so they overlap its first. They begin with a call
+that each of them repeats, and with a backdated cancel of the first log's order.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
+from gossipbook.log_ids import LogId, is_first_log
 
 NOW_MS = 10_000
 """The start time of scripts, relative to the network's start."""
@@ -29,35 +33,44 @@ NOW_MS = 10_000
 LATEST = (1 << 63) - 1
 """The maximum timestamp, in the year 6429."""
 
+FURTHER_LOGS = 2
+
 
 class Pool:
     """The presigned logs and fork proofs of the numbered test authors in one network."""
 
-    def __init__(self, genesis: Genesis, numbers: Sequence[int]) -> None:
-        self.logs: dict[PeerId, list[list[Entry]]] = {}
-        self.proofs: dict[PeerId, list[bytes]] = {}
+    def __init__(self, genesis: Genesis, numbers: Sequence[int], has_further_logs: bool) -> None:
+        self.has_further_logs = has_further_logs
+        self.logs: dict[LogId, list[list[Entry]]] = {}
+        self.proofs: dict[LogId, list[bytes]] = {}
+        self.authors: list[PeerId] = []
         for number in numbers:
-            logs = _logs(genesis, number)
-            author = logs[0][0].author
-            self.logs[author] = logs
-            self.proofs[author] = _proofs(genesis, logs)
-        self.authors = list(self.logs)
+            first = TestAuthor(number, genesis)
+            self.authors.append(first.author)
+            further = map(first.further, range(FURTHER_LOGS if has_further_logs else 0))
+            for author in (first, *further):
+                self.logs[author.author] = logs = _logs(author, number)
+                self.proofs[author.author] = _proofs(genesis, logs)
+        self.log_ids = list(self.logs)
 
-    def entries_of(self, author: PeerId, branch: int) -> list[Entry]:
+    def entries_of(self, author: LogId, branch: int) -> list[Entry]:
         """Return one branch of the author's log, or the main log if there is no such branch."""
         logs = self.logs[author]
         return logs[branch] if branch < len(logs) else logs[0]
 
 
 @cache
-def pool_of(genesis: Genesis, numbers: tuple[int, ...]) -> Pool:
+def pool_of(genesis: Genesis, numbers: tuple[int, ...], *, has_further_logs: bool = False) -> Pool:
     """Return the presigned logs of the authors with these ``numbers``, signed once per process."""
-    return Pool(genesis, numbers)
+    return Pool(genesis, numbers, has_further_logs)
 
 
-def _logs(genesis: Genesis, number: int) -> list[list[Entry]]:
-    main = TestAuthor(number, genesis)
-    for seq, (instructions, milliseconds) in enumerate(_main_log(number)):
+def _logs(main: TestAuthor, number: int) -> list[list[Entry]]:
+    rows = _main_log(number)
+    if not is_first_log(main.author):
+        main.write(buy(100, 2), hlc=at(NOW_MS - 5_000), client_id=1)
+        main.write(Cancellation(0, target_seq=0, target_index=0), hlc=at(NOW_MS - 3_500))
+    for seq, (instructions, milliseconds) in list(enumerate(rows))[len(main.entries) :]:
         hlc = at(milliseconds, counter=seq)
         main.write(*instructions, hlc=hlc, payload=None if instructions else b"nothing")
     late = main.branch(3)
@@ -66,7 +79,7 @@ def _logs(genesis: Genesis, number: int) -> list[list[Entry]]:
     ahead = main.branch(1)
     ahead.write(buy(105, 50), hlc=LATEST)
     ahead.write(sell(95, 50), hlc=LATEST)
-    early = TestAuthor(number, genesis)
+    early = main.branch(0)
     early.write(buy(1), hlc=at(0) - 1)
     return [main.entries, late.entries, ahead.entries, early.entries]
 

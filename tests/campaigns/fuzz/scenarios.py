@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from campaigns.fuzz.script import ATTACKERS, LEDGER_SEEDS, STEPS, Kind, Pace
+from campaigns.fuzz.script import ATTACKERS, FURTHER_SEEDS, LEDGER_SEEDS, STEPS, Kind, Pace
 
 from gossipbook.randomness import SeededRandom
 
@@ -59,9 +59,28 @@ def scenarios() -> Iterator[bytes]:
     yield recheck_behind_a_write()
     yield false_request_to_slow_down()
     yield offers_that_cease()
+    yield from further_logs()
+    yield old_copy_after_a_clean_stop()
 
 
 # -------------------------------------------------------------------- scenarios
+
+
+def further_logs() -> Iterator[bytes]:
+    """Yield scripts in which an attacker begins more logs than may hold entries back, dated ahead
+    or after gaps. In a network with witnesses, one log is too many.
+    """
+    pace = FURTHER_SEEDS[0] | Pace.ALL
+    for kind in (Kind.ATTACKER, Kind.ATTACKER | Kind.LINKED, Kind.ATTACKER | Kind.MEMBERS_ONLY):
+        for seq, date in ((0, 2), (1, 0), (0, 0)):
+            one_run, many_logs = (0, 1, 0, 0), (1, seq, 0, date, 1)
+            yield opening(kind, pace) + step("send_entries", *one_run, *many_logs, 0)
+
+
+def old_copy_after_a_clean_stop() -> bytes:
+    """Return a script in which A returns to the state of its clean stop, and signs again."""
+    submit, leave, restore = step("submit", *_ONE_ORDER), step("use", 0), step("restart", 1, 1)
+    return opening(Kind.ALONE) + submit + leave + submit + restore + submit
 
 
 def offences() -> Iterator[bytes]:

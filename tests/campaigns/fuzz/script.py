@@ -32,6 +32,7 @@ from gossipbook.framework.interface import Learn
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
+from gossipbook.log_ids import located
 from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.protocol import messages
 from gossipbook.protocol.messages import Message, News, encode_message
@@ -106,6 +107,10 @@ LEDGER_SEEDS = 0xE0
 """If the second byte is at least this value, the script starts with checkpoints and ledger blocks.
 """
 
+FURTHER_SEEDS = range(0x10, 0x40)
+"""With a second byte in this range, the attackers have further logs, and lie about those of others.
+"""
+
 STEPS = (
     "wait",
     "wait",
@@ -165,7 +170,8 @@ class Script:
             epoch_us=(START_MS + NOW_MS) * 1_000,
         )
         key_is_stolen = Kind.STOLEN_KEY in kind
-        self.pool: Pool = pool_of(genesis, (*ATTACKERS, *([STOLEN] if key_is_stolen else [])))
+        numbers = *ATTACKERS, *([STOLEN] if key_is_stolen else [])
+        self.pool: Pool = pool_of(genesis, numbers, has_further_logs=seed in FURTHER_SEEDS)
         for name, keypair, other in (("A", A_KEY, b"B"), ("B", B_KEY, b"A")):
             side = Side(
                 self.harness,
@@ -266,6 +272,8 @@ class Script:
 
     def _entries(self, remote: RemoteEnd) -> list[Message]:
         runs = tuple([self.grammar_of(remote).run() for _ in range(1 + self.draws.below(3))])
+        if self.pool.has_further_logs and self.draws.below(4) == 1:
+            runs += self.grammar_of(remote).many_logs()
         return [News(runs, reply=bool(self.draws.below(2)))]
 
     def answer(self) -> None:
@@ -639,10 +647,16 @@ def _without_signatures(example: bytes) -> bytes:
 
 
 def check_own_log(side: Side) -> None:
-    """Check that the side's log has no fork, and contains every entry that it signed and
-    persisted."""
-    own = side.replica.logs.get(side.keypair.peer_id)
-    assert own is None or own.forked_at is None, "an honest peer's log is marked as forked"
-    for seq, entry_id in side.on_disk.items():
+    """Check that the side's logs have no fork, and contain every entry that it signed and
+    persisted. One that its store has lost must be there if the other side has stored it.
+    """
+    first = side.replica.head(side.peer_id)
+    assert first.forked_at is None, "an honest peer's log is marked as forked"
+    held = {entry.id for entry in side.harness.other(side).store.entries}
+    for number, entry_id in side.on_disk.items():
+        log_id, seq = located(side.peer_id, number)
+        own = side.replica.logs.get(log_id)
+        assert own is None or own.forked_at is None, "an honest peer's log is marked as forked"
         is_here = own is not None and (seq < own.first or own.id_at(seq) == entry_id)
-        assert is_here or seq in side.corrupted, f"own entry {seq} is lost"
+        is_gone = number in side.corrupted and entry_id not in held
+        assert is_here or is_gone, f"own entry {number} is lost"

@@ -1,9 +1,10 @@
 """The campaign that plays the life of an open network, with no witness or one.
 
 A seed draws a world and its episodes, and the judge checks the regulars after each. Every life has
-visitors, replaces all its first regulars, and then has a partition. It ends with many keys, an
-absence of weeks, or shifted addresses. To add an episode, write an async function of a ``Network``,
-and give it a weight below. Keep a failing seed in ``test_open_lives.py``.
+visitors, replaces all its first regulars, and then has a partition. Without a witness, it also has
+an accident in which one key signs on both sides of a gap. It ends with many keys, an absence of
+weeks, or shifted addresses. To add an episode, write an async function of a ``Network``, and give
+it a weight below. Keep a failing seed in ``test_open_lives.py``.
 """
 
 import random
@@ -30,6 +31,7 @@ EPISODES = {
     episodes.replacement: 1,
     episodes.partition: 1,
 }
+ACCIDENTS = (episodes.absent_holder, episodes.absent_holder, episodes.twins)
 MANY_KEYS_SHARE = 0.2
 LIMIT_S = 7 * episodes.WEEK_S
 """Ends a life whose shielded tasks outlast the limit of its network."""
@@ -39,7 +41,7 @@ def play_life(seed, *, size=None):
     """Play the seed's life, with ``size`` regulars if that is given. Raises Violation."""
     draw = random.Random(f"life {seed}")
     world = draw_world(draw, size)
-    counts = play(draw_plot(draw, world), world, seed)
+    counts = play(_with_accident(seed, draw_plot(draw, world), world), world, seed)
     counts[f"lives of {world.size} regulars"] += 1
     return counts + Counter({"lives with a witness": int(world.has_witness)})
 
@@ -48,7 +50,7 @@ def play_life(seed, *, size=None):
 def play_tiny(seed, *, size=None):
     draw = random.Random(f"life {seed}")
     world = replace(draw_world(draw, size), has_witness=False)
-    return play(draw_plot(draw, world), world, seed)
+    return play(_with_accident(seed, draw_plot(draw, world), world), world, seed)
 
 
 def draw_plot(draw, world):
@@ -63,6 +65,15 @@ def draw_plot(draw, world):
     else:
         plot += [episodes.shift, weighted(draw, EPISODES)]
     return plot
+
+
+def _with_accident(seed, plot, world):
+    """Add an accident to a life without a witness, after its partition."""
+    if world.has_witness:
+        return plot
+    accident = random.Random(f"accident {seed}").choice(ACCIDENTS)
+    end = len(plot) - plot[::-1].index(episodes.partition)
+    return [*plot[:end], accident, *plot[end:]]
 
 
 def play(plot, world, seed=0):

@@ -8,7 +8,8 @@ from functools import partial
 
 import trio
 from campaigns.autopilot.world import weighted
-from campaigns.open.judge import MARKET, RESTING
+from campaigns.blackbox.history import require
+from campaigns.open.judge import EQUAL_BOOKS, LIMIT_S, MARKET, POLL_S, RESTING
 from campaigns.open.network import EPOCH_S, Ending, addresses
 from campaigns.open.world import LARGE
 
@@ -175,6 +176,76 @@ async def partition(network, duration_s=None, *, for_weeks=False):
         network.counts["partitions that leave every regular enough links"] += 1
     network.timeline.add("the partition ends")
     network.lines.heal()
+
+
+async def absent_holder(network):
+    """A regular loses its store, or returns to an old copy, perhaps after a reboot. It orders again
+    while the only holder of its last order is away.
+    """
+    draw = network.draw
+    author, holder, third = await _three_dialable(network)
+    if draw.random() < 0.75:  # this pen fits what the others hold
+        await network.stop(author, Ending.GOODBYE)
+        await network.start(author)
+        await author.peer.wait_until_caught_up()
+    network.lines.partition([author.address, holder.address])
+    await _place_at(network, author, holder=holder)
+    await network.stop(holder)
+    await network.stop(author, Ending.GOODBYE if draw.random() < 0.5 else None)
+    if draw.random() < 0.25:
+        network.timeline.add("reboots", author.index)
+        author.pens.cut_power()
+    if draw.random() < 0.5:
+        network.timeline.add("loses its store", author.index)
+        author.disk.wipe()
+    else:
+        network.timeline.add("returns to an old copy", author.index)
+        await author.disk.restore_backup(network.genesis, author.keypair.peer_id)
+    network.lines.heal()
+    await network.start(author, contacts=[third.address])
+    await _place_at(network, author, holder=third)
+    await network.start(holder, contacts=[third.address])
+
+
+async def twins(network):
+    """A regular's folder is copied, and the two sign on either side of a partition. They meet, and
+    the copy is then retired.
+    """
+    draw = network.draw
+    machine, companion, third = await _three_dialable(network)
+    await network.stop(machine)
+    twin = await network.new_twin(machine)
+    network.timeline.add(f"is a copy of peer {machine.index}, and is cut off", twin.index)
+    network.lines.partition([twin.address, companion.address])
+    await network.start(twin, contacts=[companion.address])
+    await network.start(machine, contacts=[third.address])
+    for _ in range(2):
+        await _place_at(network, twin, holder=companion)
+        await _place_at(network, machine, holder=third)
+    network.lines.heal()
+    await trio.sleep(draw.choice([0, 5, 30]))
+    await network.retire(twin)
+    await network.stop(machine)  # it may have stopped signing
+    await network.start(machine)
+
+
+async def _three_dialable(network):
+    while len(addresses(network.regulars)) < 3:
+        await join(network, is_dialable=True)
+    await trio.sleep(SPREAD_S)
+    return network.draw.sample([each for each in network.regulars if each.is_dialable], 3)
+
+
+async def _place_at(network, machine, *, holder):
+    """Place an order, and expect it to last once the holder has stored it."""
+    with trio.move_on_after(2 * LIMIT_S) as limit:
+        await machine.peer.wait_until_caught_up()
+        order_id = await network.judge.place(machine)
+        while holder.peer.order(order_id) is None:
+            await trio.sleep(POLL_S)
+    require(not limit.cancelled_caught, EQUAL_BOOKS, f"peer {machine.index} cannot place an order")
+    await _persist()
+    network.judge.expect(order_id)
 
 
 async def many_keys(network):

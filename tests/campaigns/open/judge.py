@@ -1,7 +1,7 @@
 """The judge of an open network, which reads peers only through their public calls.
 
-Every peer of the campaign is honest, and passes ``rejoin=True`` after a lost store. So no rule has
-an exception.
+Every peer of the campaign is honest. With a witness, it passes ``rejoin=True`` after a lost store,
+and has no accidents. So no rule has an exception.
 """
 
 from contextlib import suppress

@@ -12,6 +12,7 @@ import trio
 from campaigns.open.judge import MARKET, Judge
 
 import gossipbook as gb
+from gossipbook.signing.pens import SimulatedPens
 from gossipbook.testing.cluster import _PoweredNetwork
 from gossipbook.testing.disk import Disk
 from gossipbook.testing.host import Host
@@ -69,6 +70,15 @@ class Network:
         self.machines.append(machine)
         return machine
 
+    async def new_twin(self, machine):
+        """Return a machine with a copy of a stopped one's key and store, but not of its memory."""
+        twin = self.new_machine([])
+        twin.keypair, twin.pens = machine.keypair, SimulatedPens()
+        async with twin.disk.open(self.genesis, twin.keypair.peer_id) as store:
+            for commit in machine.disk._commits:
+                await twin.disk._transact(store._opened, commit)
+        return twin
+
     def new_address(self):
         if self._free_addresses and self.draw.random() < REUSED_SHARE:
             self.counts["reused addresses"] += 1
@@ -85,7 +95,9 @@ class Network:
         trio.lowlevel.current_clock().jump(seconds)
 
     async def start(self, machine, *, contacts=None, rejoin=False):
-        """Start a peer. Without ``contacts``, it names those that are usual in this world."""
+        """Start a peer. Without ``contacts``, it names those that are usual in this world. Only
+        a network with a witness is told of a lost store, by ``rejoin``.
+        """
         if contacts is None:
             if self.world.names_all and machine in self.regulars:
                 machine.contacts = addresses(self.others(machine))
@@ -93,7 +105,7 @@ class Network:
         role = "regular" if machine in self.regulars else "visitor"
         where = machine.address if machine.is_dialable else f"{machine.address} (NAT)"
         self.timeline.add(f"{role} starts at {where}, and names {[*contacts]}", machine.index)
-        self.lines.unpowered.discard(machine.address.encode())
+        self.lines.power_on(machine)
         self.lines.set_dialable(machine.address, machine.is_dialable)
         opening = gb.open_peer(
             self.genesis,
@@ -101,7 +113,7 @@ class Network:
             transport=self.lines.transport(machine.address),
             bootstrap=contacts,
             store=machine.disk,
-            rejoin=rejoin,
+            rejoin=rejoin and self.witness is not None,
             clock=lambda: EPOCH_S + trio.current_time(),
             config=self.world.config,
             seed=self.draw.getrandbits(32),

@@ -44,7 +44,7 @@ def played(
 
 def test_forked_peer_still_refuses_to_sign_after_a_restart() -> None:
     # It signed an entry at a void seq, and failed an assertion once that was persisted.
-    cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1)
+    cluster = gb.sim.Cluster(GENESIS, peers=3, seed=1, witnesses=3)
     cluster.run_for(1.0)
     cluster.submit(0, TEA)
     cluster.equivocate(0)

@@ -1,8 +1,9 @@
 """The cases of the sweep: what Ann is doing when she is stopped, and who is online.
 
 Bob holds all that Ann has signed, and so does Dan where a quorum needs him. Cat has missed some or
-all of it, so a recovery that relies on her answer forks. Bob is never later than a recovery
-promises to wait. Every case is therefore safe without a stop, and no fault needs an exemption.
+all of it, so a recovery that relies on her answer signs Ann's calls again. With witnesses that
+forks, so Bob is never later than a recovery promises to wait. Without, he comes after every wait.
+Every case is therefore safe without a stop, and no fault needs an exemption.
 """
 
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from typing import NamedTuple
 
 LONG_WAIT_S, SHORT_WAIT_S = 10, 2
 """Times within a recovery's waits: for absent peers, and for further answers after the first."""
+AFTER_ALL_WAITS_S = 50
 
 
 class Kind(NamedTuple):
@@ -82,7 +84,9 @@ class Form(StrEnum):
     PATH = "path"
     """``open_peer`` gets the path of the key."""
     KEYPAIR = "keypair"
-    """It gets ``Keypair.load_or_create``, and ``rejoin=True`` if the key's file existed."""
+    """It gets ``Keypair.load_or_create``. With witnesses, it adds ``rejoin=True`` if the key's file
+    existed.
+    """
     FOLDER = "folder"
 
 
@@ -122,7 +126,9 @@ class Case(NamedTuple):
     @property
     def holders_delay_s(self):
         """How much later than Ann and Cat the holders come to the last start."""
-        return self.safe_wait_s if self.procedure in (*RECOVERIES, Procedure.BACKUP) else 0
+        if self.procedure not in (*RECOVERIES, Procedure.BACKUP):
+            return 0
+        return self.safe_wait_s if self.kind.witnesses or self.kind.host else AFTER_ALL_WAITS_S
 
 
 def all_cases() -> Iterator[Case]:

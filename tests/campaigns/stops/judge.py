@@ -58,10 +58,10 @@ class Judge:
 
     def _on_commit(self, file, write):
         signer = file._genesis.network_id, file.peer_id
-        entries = [entry for entry in write.entries if entry.author == file.peer_id]
+        entries = [entry for entry in write.entries if entry.key == file.peer_id]
         votes = [vote for vote in write.votes if vote.witness == file.peer_id]
         for entry in entries:
-            if self.signed.setdefault((signer, entry.seq), entry.id) != entry.id:
+            if self.signed.setdefault((signer, entry.author, entry.seq), entry.id) != entry.id:
                 self.report(Fault.FORK, f"Ann has signed entry {entry.seq} twice")
         for vote in votes:
             slot = vote.number, vote.view, vote.kind

@@ -194,7 +194,7 @@ class World:
                 key = KEYS[machine.member]
         elif self.case.form == Form.KEYPAIR:
             is_new_witness = self.is_new_network and "ann" in self.kind.witnesses
-            options["rejoin"] = key.exists() and not is_new_witness
+            options["rejoin"] = self.has_witnesses and key.exists() and not is_new_witness
             key = gb.Keypair.load_or_create(key)
         return gb.open_peer(
             self.genesis,
