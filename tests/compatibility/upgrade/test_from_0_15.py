@@ -110,10 +110,7 @@ async def test_trades_that_the_old_quorum_finalizes_meanwhile_stay(old, tmp_path
         assert await network.check_settlement() == 0
 
 
-@pytest.mark.parametrize("loses_store", [False, True])
-async def test_peer_with_only_old_contacts_signs_nothing_and_names_the_cause(
-    old, tmp_path: Path, loses_store
-):
+async def test_intact_store_with_only_old_contacts_orders_alone(old, tmp_path: Path):
     async with mixed_network(old, tmp_path, members=PAIR, witnesses=0) as network:
         await network.start(old, *PAIR)
         await submit(network, "alice", "sell", 9)
@@ -122,10 +119,29 @@ async def test_peer_with_only_old_contacts_signs_nothing_and_names_the_cause(
         async with gb.open_peer(
             gb.Genesis.load(network.file),
             keypair(1),
-            store=tmp_path / "new.db" if loses_store else network.store_of("alice"),
+            store=network.store_of("alice"),
             transport=network.transport.transport("alice"),
             bootstrap=["bob"],
-            rejoin=loses_store,
+        ) as alice:
+            await alice.submit(gb.LimitOrder("TEA", "sell", price=10, quantity=1))
+            assert not alice.caught_up
+            await network.start(gb, "bob")
+            await until(lambda: network["bob"].entry_count == 2, "Bob has both orders")
+
+
+async def test_lost_store_with_only_old_contacts_signs_nothing_and_names_the_cause(old, tmp_path):
+    async with mixed_network(old, tmp_path, members=PAIR, witnesses=0) as network:
+        await network.start(old, *PAIR)
+        await submit(network, "alice", "sell", 9)
+        await until(lambda: network["bob"].entry_count == 1, "Bob has the order")
+        await network.stop("alice")
+        async with gb.open_peer(
+            gb.Genesis.load(network.file),
+            keypair(1),
+            store=tmp_path / "new.db",
+            transport=network.transport.transport("alice"),
+            bootstrap=["bob"],
+            rejoin=True,
         ) as alice:
             order = gb.LimitOrder("TEA", "sell", price=10, quantity=1)
             for _ in range(3):
@@ -136,7 +152,8 @@ async def test_peer_with_only_old_contacts_signs_nothing_and_names_the_cause(
                 await alice.submit(order)
             assert not alice.caught_up
             await network.start(gb, "bob")
-            assert (await alice.submit(order)).order_id.seq == 1
+            await alice.submit(order)
+            assert alice.entry_count == 2
 
 
 @pytest.mark.parametrize("store", ["lost", None])
@@ -166,7 +183,8 @@ async def test_peer_without_its_log_awaits_the_upgrade_of_a_named_holder(old, tm
                 await alice.submit(order)
             await network.start(gb, "bob")
             await until(lambda: alice.can_submit, "Alice can sign", within_s=45)
-            assert (await alice.submit(order)).order_id.seq == 2
+            await alice.submit(order)
+            assert alice.entry_count == 3
 
 
 async def test_recovering_sole_witness_awaits_the_upgrade_of_a_named_member(old, tmp_path):

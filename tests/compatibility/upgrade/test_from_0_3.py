@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+from contextlib import asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 import trio
@@ -20,7 +21,6 @@ from compatibility.upgrade.mixed_network import (
     mixed_network,
 )
 from support.trio_peers import until
-from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -99,15 +99,26 @@ async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
 # ------------------------------------------------------------------ a listing by 0.3
 
 
+class UsersStore:
+    """The data of a SQLite store, behind no more than the documented interface."""
+
+    def __init__(self, path: Path) -> None:
+        self._store = gb.SqliteStore(path)
+
+    @asynccontextmanager
+    async def open(self, genesis, peer_id):
+        async with self._store.open(genesis, peer_id) as opened:
+            yield SimpleNamespace(stored=opened.stored, write=opened.write)
+
+
 async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next_network(
     old: ModuleType, package_of, tmp_path: Path
 ) -> None:
     """Dave and Erin run 0.6, and store the seal, which reaches them through Frank's 0.4."""
     async with mixed_network(old, tmp_path) as network:
         await begin_with_history(network, *WITNESSES)
-        own_store = PickledStore(tmp_path / "erin.pickle")
         await network.start(package_of(RELEASE_0_4), "frank")
-        await network.start(package_of(RELEASE_0_6), "erin", store=own_store)
+        await network.start(package_of(RELEASE_0_6), "erin")
         await network.start(package_of(RELEASE_0_6), "dave")
         await network.trade("dave", "erin")
         await network.list_market(QUORUM, "JAM")
@@ -121,7 +132,7 @@ async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next
         await network.stop(*network.running)
         genesis, key = gb.Genesis.load(network.file), gb.Keypair.from_seed(bytes([5]) * 32)
         with pytest.raises(gb.StoreError, match=r"cannot follow.*that network's file and a new"):
-            async with gb.open_peer(genesis, key, store=own_store):
+            async with gb.open_peer(genesis, key, store=UsersStore(network.store_of("erin"))):
                 pass
 
         await network.start(gb, "dave")
