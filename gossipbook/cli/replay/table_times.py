@@ -40,6 +40,7 @@ _NAMED_MONTHS = (
 _TWELVE_HOURS = re.compile(r"\b(0?[1-9]|1[0-2])(:[\d:.,]+) ?([AP])M\b")
 _FRACTION = re.compile(r"(?<=:\d\d:\d\d)[.,](\d{1,18})")
 _ZONE_NAME = re.compile(r" (?![AP]M)[A-Z]{2,5}$")
+_OFFSET = re.compile(r":\d\d[\d.,]* ?(Z|UTC|GMT|[-+]\d\d(:?\d\d)?)$")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _BARE_HOUR = re.compile(r"(?<![\d:+-])\d:\d\d(?![\d:.,]* ?[AP]M)")  # "1:01" may be after noon
@@ -212,7 +213,27 @@ def _sorted_as(rows: list[Row], columns: Sequence[Column], *, is_day_first: bool
     if not _are_absolute(rows, columns):
         problem = "may belong to another day, round or half of the day"
         raise columns[-1].error(first_fall, f"{problem}; write 2026-03-02 09:30:00, {_SORT}")
+    for (before, _), (after, row) in pairwise(timed):
+        text = columns[-1].text(row).upper()
+        if _is_local(text) and before[:-1] == after[:-1] and _may_restart(before[-1], after[-1]):
+            problem = "may follow noon, or a change of the clocks"
+            raise columns[-1].error(row, f"{problem}; write 2026-03-02 13:30+01:00, {_SORT}")
     return [row for _, row in sorted(timed, key=lambda pair: pair[0])]
+
+
+def _is_local(text: str) -> bool:
+    """Return whether a text has a time of day, and no offset from UTC."""
+    return bool(_CLOCK.search(text)) and not _OFFSET.search(text)
+
+
+def _may_restart(before_s: Decimal, after_s: Decimal) -> bool:
+    """Return whether a local time falls as a clock's face does: from the morning to the early
+    afternoon, or by up to an hour in the night in which summer time ends.
+    """
+    (day, before), (other_day, after) = (divmod(time / _HOUR_S, 24) for time in (before_s, after_s))
+    is_after_noon = 1 <= after < 6 and 9 <= before < 13
+    is_hour_repeated = 1 <= after < before < min(after + 1, 4)
+    return day == other_day and (is_after_noon or is_hour_repeated)
 
 
 def _require_one_day(

@@ -676,6 +676,7 @@ RELATIVE_TIMES = [
         *RELATIVE_TIMES,
         "ts|1772443800000000001|1772443800000000002|1772443800000000003",
         "time|2026-03-02T10:30+01:00|2026-03-02 09:31Z|2026-03-02T04:32:00-05:00",
+        "time|2026-10-25T02:01Z|2026-10-25T02:40Z|2026-10-25T02:59Z",
         "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
         "Date(UTC)|12/31/2025 9:00 PM|1/2/2026 9:00 AM|1/13/2026 8:00 AM",
         "Zeit|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
@@ -734,6 +735,8 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
         ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
         ("round;time|1;5|1;40|2;9", "4: column 'time': '9' may belong to another day, round"),
         ("date;time|2026-03-02;12:58|2026-03-02;12:59|2026-03-02;1:01", "4: column 'time': '1:01'"),
+        ("date;time|2026-03-02;12:58|2026-03-02;12:59|2026-03-02;01:01", "4: column 'time': '01:0"),
+        ("time|2026-10-25 02:40|2026-10-25 02:59|2026-10-25 02:01", "4: column 'time': '2026-10-"),
     ],
 )
 def test_times_that_leave_the_order_in_doubt_are_refused(
