@@ -93,7 +93,7 @@ def test_submit_by_a_forked_author_raises_identity_forked() -> None:
 
 
 def test_forked_author_goes_on_in_another_log_without_witnesses() -> None:
-    cluster = cluster_of(4)
+    cluster = cluster_of(4, witnesses=0)
     cluster.equivocate(3)
     cluster.run_for(3)
     receipt = cluster.submit(3, limit())
