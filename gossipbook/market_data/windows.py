@@ -109,6 +109,15 @@ class _Window(Generic[S]):
         index = bisect_left(self.places, place, self.final_count)
         return index if self.places[index : index + 1] == [place] else None
 
+    def index_among_final(self, trade: Trade) -> int | None:
+        """Return where a final trade belongs in the first part, or None if trades of the second
+        part may precede it.
+        """
+        index = bisect_right(
+            self.trades, _final_place(trade), 0, self.final_count, key=_final_place
+        )
+        return None if self.final_count == index < len(self.trades) else index
+
     def finalize(self, indexes: list[int]) -> int | None:
         """Append the trades at these indexes to the first part. Return the lowest index whose trade
         has changed, if any.
@@ -175,8 +184,7 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
         if isinstance(event, Trade) and (window := self._window_to_change(event)):
             identity = _identity(event)
             place = window.place_of[identity] = event.time, event._rank, identity
-            if event.final and window.final_count == len(window.trades):
-                index = bisect_right(window.trades, _final_place(event), key=_final_place)
+            if event.final and (index := window.index_among_final(event)) is not None:
                 window.final_count += 1
             else:  # the seal that has made it final may have taken some of the others too
                 index = bisect_left(window.places, place, window.final_count)
@@ -204,6 +212,7 @@ class Windows(Aggregate[dict[datetime, S]], Generic[S]):
             if window is None or (place := window.place_of.get(_identity(trade))) is None:
                 continue
             if (index := window.index_in_tail(place)) is not None:
+                window.trades[index] = trade  # which has its lasting position
                 indexes.setdefault(begin, []).append(index)
         for begin, found in indexes.items():
             window = self._windows[begin]
@@ -267,8 +276,8 @@ def _identity(trade: Trade) -> _Identity:
 
 
 def _final_place(trade: Trade) -> tuple[int, _Identity]:
-    """Return the sort key of a final trade. Those that were added while tentative come first."""
-    return trade._position if trade.final else -1, _identity(trade)[:-1]
+    """Return the sort key of a final trade."""
+    return trade._position, _identity(trade)[:-1]
 
 
 class Candle(NamedTuple):

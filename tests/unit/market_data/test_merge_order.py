@@ -109,3 +109,14 @@ def test_trades_from_the_ledger_stay_before_those_of_later_updates():
     candles.add(trade_at(1, 10, final=True))
     candles.feed(gb.Update("TEA", 0, (), (sealed,), final=(sealed,)))
     assert ends(candles) == (10, 20)
+
+
+@pytest.mark.parametrize("has_tentative", [False, True])
+def test_older_trade_that_is_added_after_the_updates_opens_the_candle(has_tentative: bool):
+    older, sealed = (replace(trade_at(n, 10 * n, final=True), _position=n) for n in (1, 2))
+    candles = Candles("1d")
+    candles.feed(gb.Update("TEA", 0, (), (trade_at(2, 20),)))
+    tentative = (trade_at(3, 20),) if has_tentative else ()
+    candles.feed(gb.Update("TEA", 0, (), tentative, final=(sealed,)))
+    candles.add(older)
+    assert ends(candles) == (10, 20)
