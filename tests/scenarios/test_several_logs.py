@@ -178,6 +178,27 @@ async def test_intact_store_orders_alone_after_ten_seconds(tmp_path):
         assert bids_at(bob) == [1, 2]
 
 
+@pytest.mark.parametrize("interruption", ["join", "blocked loop"])
+async def test_interruptions_cannot_prolong_the_wait_for_a_link_for_ever(tmp_path, interruption):
+    async def interrupt():
+        while True:
+            await trio.sleep(6)
+            if interruption == "join":
+                ann.join("bob")
+            else:
+                trio.lowlevel.current_clock().jump(3)
+
+    async with open_laptops(tmp_path) as laptops, trio.open_nursery() as nursery:
+        await visit(laptops, "ann", 1)
+        ann, began = await laptops.start("ann", "bob"), trio.current_time()
+        ann._driver.protocol.expect_pauses(True)
+        nursery.start_soon(interrupt)
+        with trio.fail_after(45):
+            await ann.submit(bid(2))
+        assert trio.current_time() - began > 20
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.parametrize("store", ["new", "lost"])
 async def test_empty_store_without_a_link_gets_an_error(tmp_path, store):
     async with open_laptops(tmp_path) as laptops:
