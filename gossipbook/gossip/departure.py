@@ -97,9 +97,11 @@ class Departure(Component):
             for author, length in self._lengths.items()
             if link.presumed_length(author) < length
         ]
-        own = self._replica.writing.log
-        if self._fetching.reported_own_length(link, own) < self._replica.head(own).length:
-            authors.append(own)
+        authors += [
+            log.author
+            for log in self._replica.key_logs.of(self._own_id)
+            if self._fetching.reported_own_length(link, log.author) < log.length
+        ]
         return [author for author in authors if not self._has_ended(author)]
 
     def _has_ended(self, author: LogId) -> bool:

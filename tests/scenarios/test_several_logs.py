@@ -8,6 +8,7 @@ from support.laptops import GENESIS, ask, bid, bids_at, log_count, open_laptops
 from support.virtual_time import virtual_hours
 
 import gossipbook as gb
+from gossipbook.gossip.push import PushGossip
 from gossipbook.signing import head_check, pens
 from gossipbook.storage.backup import back_up
 
@@ -233,6 +234,25 @@ async def test_lost_store_among_strangers_signs_whatever_rejoin_times_out_says(t
         ann = await laptops.start("ann", "dan", config=gb.GossipConfig(rejoin_times_out=False))
         with trio.fail_after(46):
             await ann.submit(bid(2))
+
+
+async def test_departure_awaits_confirmation_of_an_earlier_runs_further_log(tmp_path, monkeypatch):
+    async with open_laptops(tmp_path) as laptops:
+        ann = await laptops.start("ann", key=keypair(1), alone=True)
+        await ann.submit(bid(1))
+        await laptops.stop("ann")
+        bob = await laptops.start("bob")
+        novel, lost_until = PushGossip._novel, trio.current_time() + 0.4
+        monkeypatch.setattr(
+            PushGossip,
+            "_novel",
+            lambda *run: [] if trio.current_time() < lost_until else novel(*run),
+        )
+        ann = await laptops.start("ann", "bob", key=keypair(1))
+        await ann.wait_until_caught_up()
+        await laptops.stop("ann")
+        await trio.sleep(1)
+        assert bids_at(bob) == [1]
 
 
 # ---------------------------------------------------------------- two processes with one key
