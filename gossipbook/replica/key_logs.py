@@ -107,13 +107,19 @@ class KeyLogs:
 
     # ---------------------------------------------------------------- the budget
 
-    def has_room_for(self, author: LogId) -> bool:
-        """Return whether a log may keep further entries that cannot be applied at once."""
+    def has_room_for(self, author: LogId, *, after_gap: bool = False) -> bool:
+        """Return whether a log may keep further entries that cannot be applied at once.
+
+        Entries after a gap count only against others of that kind. Any relay can cause a gap, and
+        nobody waits for a key that has no room (``sync/progress.py``).
+        """
         record = self._keys.get(key_of_log(author)) if self._keys else None
         if record is None:
             return self._delivery.held_bytes(key_of_log(author)) < MAX_HELD_BYTES
         sizes = {log: size for log in record.holding if (size := self._unapplied_bytes(log))}
         record.holding = dict.fromkeys(sizes)
+        if not after_gap:
+            sizes = {log: size for log in sizes if (size := self._delivery.held_bytes(log.author))}
         has_place = len(sizes) < MAX_HOLDING_LOGS or self._logs.get(author) in sizes
         return has_place and sum(sizes.values()) < MAX_HELD_BYTES
 

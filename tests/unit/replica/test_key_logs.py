@@ -74,6 +74,23 @@ def test_full_budget_refuses_no_entry_that_can_be_applied():
     assert add(replica, *due).entries == due
 
 
+def test_gaps_that_a_relay_causes_leave_a_key_room_so_that_catching_up_awaits_it():
+    replica, honest = Replica(GENESIS), TestAuthor(1)
+    for author in map(honest.further, range(30)):
+        author.write(hlc=at(1))
+        add(replica, author.write(hlc=at(2)))
+    assert len(replica.logs) == MAX_HOLDING_LOGS
+    assert replica.has_room_for(honest.further(99).author)
+
+
+def test_gaps_that_are_filled_do_not_get_around_the_budget():
+    replica, liar = Replica(GENESIS), TestAuthor(1)
+    for author in map(liar.further, range(50)):
+        first = author.write(hlc=at(1))
+        add(replica, author.write(hlc=FUTURE), first)
+    assert len(replica.delivery.held_authors) == MAX_HOLDING_LOGS
+
+
 def test_budget_is_free_again_once_the_entries_are_due():
     replica, author = Replica(GENESIS), TestAuthor(1)
     add(replica, *[author.further(number).write(hlc=FUTURE) for number in range(50)])
