@@ -128,6 +128,27 @@ async def test_cloned_pen_forks_one_log_and_the_key_goes_on(tmp_path):
         assert bids_at(bob) == [1, 3]
 
 
+async def test_void_entries_in_a_links_count_do_not_stop_the_key(tmp_path, monkeypatch):
+    monkeypatch.setattr(head_check, "MAX_FURTHER_HEADS", 1)
+    async with open_laptops(tmp_path) as laptops:
+        await laptops.start("bob")
+        for _ in range(3):
+            laptops.reboot()
+            await visit(laptops, "ann", 1, "bob")
+        laptops.copy("ann", "clone")
+        memory = {*laptops.network._pens._names}
+        for _ in range(2):
+            await visit(laptops, "ann", 2, "bob")
+        await laptops.stop("bob")
+        laptops.network._pens._names |= memory
+        await visit(laptops, "clone", 3)
+        await laptops.start("bob")
+        clone = await laptops.start("clone", "bob")
+        await trio.sleep(60)
+        await clone.submit(bid(4))
+        assert bids_at(clone) == [1, 1, 1, 4]
+
+
 # ---------------------------------------------------------------- the waits
 
 
