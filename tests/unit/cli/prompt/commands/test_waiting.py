@@ -76,7 +76,8 @@ async def test_waiting_for_equal_entries_lasts_until_the_peer_catches_up() -> No
         desk(ALICE, transport=network.transport("alice"), **late) as alice,
     ):
         await bob.do("buy 1 50")
-        await alice.do("wait entries 1")
+        await trio.sleep(2)
+        assert (alice.peer.replica.entry_count, alice.peer.entry_count) == (1, 0)
         with pytest.raises(gb.UsageError, match=r"1 of 1 linked peers .* has not caught up yet"):
             await alice.do("wait equal within 5")
 
