@@ -7,6 +7,7 @@ import logging
 
 import pytest
 import trio
+from reference.authors import TestAuthor, at
 from support.programs import run_python
 from support.scenario import GENESIS, limit
 from support.trio_peers import at_address, keypair, linked_peers, raw_connection, until
@@ -16,6 +17,8 @@ import gossipbook as gb
 from gossipbook.cli.common.logs import JsonLines
 from gossipbook.framework.events import ClockSkew, DialRefused, Divergence, ForkProven, PeerUp
 from gossipbook.identity import short
+from gossipbook.log.entry import signed_header
+from gossipbook.log.fork import prove_fork
 from gossipbook.peer.event_log import LINES_AT_ONCE, LINES_PER_S, EventLog
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
@@ -189,6 +192,14 @@ async def test_fork_is_logged_with_its_author(lines: pytest.LogCaptureFixture) -
     EventLog(proof.author).event(ForkProven(proof), None, 0.0)
     (record,) = records_of(lines, "peer", own=proof.author)
     assert "YOUR KEY IS FORKED" in record.getMessage()
+
+
+def test_key_with_many_forked_logs_causes_one_warning(lines: pytest.LogCaptureFixture) -> None:
+    log = EventLog(ALICE)
+    for author in map(TestAuthor(2).further, range(3)):
+        versions = [signed_header(author.branch(0).write(hlc=at(step))) for step in (1, 2)]
+        log.event(ForkProven(prove_fork(author.network_id, *versions)), None, 0.0)
+    assert [record.levelname for record in records_of(lines, "peer")] == ["WARNING", "INFO", "INFO"]
 
 
 def test_addresses_are_logged_even_if_not_valid_utf8(lines: pytest.LogCaptureFixture) -> None:
