@@ -30,7 +30,9 @@ READS = frozenset(
 """The commands that wait until the peer has caught up: a script cannot see that it has not."""
 
 UNLINKED_S = 10
-"""How long a read waits for a link. That allows for a few failed dials."""
+"""How long a read waits for a link, which allows for a few failed dials. With a link, it then says
+why it waits.
+"""
 
 _STALE_REMEDY = "to read what this peer's store holds, as in a stopped market, add --stale-reads"
 
@@ -93,6 +95,9 @@ class Pipe:
         def is_current() -> bool:
             return peer.caught_up or inspection.seals_without_links(peer)
 
+        def is_current_or_unlinked() -> bool:
+            return is_current() or not peer.peers()
+
         until = partial(inspection.wait_until, peer, is_call=True)
         try:
             while not is_current():
@@ -103,7 +108,11 @@ class Pipe:
                     raise gb.GossipbookError(
                         f"{why_behind(peer)}, so the answer may lack orders; {_STALE_REMEDY}"
                     )
-                await until(lambda: is_current() or not peer.peers())
+                with trio.move_on_after(UNLINKED_S) as patience:
+                    await until(is_current_or_unlinked)
+                if patience.cancelled_caught:
+                    log.warning("the read waits: %s; %s", why_behind(peer), _STALE_REMEDY)
+                    await until(is_current_or_unlinked)
         except (gb.NotAMember, gb.IdentityForked) as error:
             raise gb.GossipbookError(f"{error}; {_STALE_REMEDY}") from None
         self._has_given_up = False

@@ -78,7 +78,7 @@ async def piped_at_guest(network: gb.MemoryNetwork, lines: list[str], **options:
 
 @virtual_time
 async def test_read_waits_for_a_download_that_outlasts_the_wait_for_a_link(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, caplog
 ) -> None:
     monkeypatch.setattr("gossipbook.cli.prompt.pipe.UNLINKED_S", 1)
     network = gb.MemoryNetwork(link=gb.Link(latency=0.01, bandwidth=2_000))
@@ -89,6 +89,7 @@ async def test_read_waits_for_a_download_that_outlasts_the_wait_for_a_link(
         pipe = await piped_at_guest(network, ["  BOOK"])
     (level,) = json.loads(capsys.readouterr().out)["bids"]
     assert (level["orders"], pipe.failures) == (40, 0) and trio.current_time() > started_s + 2
+    assert "the read waits: not caught up" in caplog.text and "--stale-reads" in caplog.text
 
 
 @virtual_time
