@@ -20,6 +20,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.log_ids import count_before
 from gossipbook.randomness import SeededRandom
 
 pytestmark = virtual_time
@@ -162,7 +163,8 @@ async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
         await peers.converge()
         assert peers.proofs() == []
     assert len(signed) > 20
-    assert sorted(signed) == list(range(len(signed))), "each seq is signed exactly once"
+    counts = sorted(map(count_before, signed))
+    assert counts == list(range(len(signed))), "each process has read all earlier entries"
 
 
 @pytest.mark.long

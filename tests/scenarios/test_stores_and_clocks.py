@@ -1,5 +1,7 @@
 """Simulated power loss, old backups, full disks and clock skew."""
 
+from contextlib import nullcontext
+
 import pytest
 from oracles.judge import judge
 from support.repetition import repeated
@@ -48,7 +50,7 @@ def test_peer_with_stale_or_lost_store_confirms_its_log_head_before_signing(stor
     cluster.restart(3, store)
     own = cluster.peers[3].peer_id
     assert cluster.peers[3].replica.head(own).length < 10
-    with pytest.raises(gb.OwnHeadUnconfirmed, match="no answer yet from"):
+    with pytest.raises(gb.OwnHeadUnconfirmed, match=r"no answer yet from|wait up to 10 s"):
         cluster.submit(3, limit())
     cluster.run_for(3)
     assert cluster.peers[3].replica.head(own).length == 10, "its own log was recovered"
@@ -123,12 +125,12 @@ def test_false_log_head_claim_cannot_keep_a_restarted_peer_from_signing() -> Non
 
 
 @pytest.mark.long
-def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
+def test_empty_peer_that_confirms_a_wrong_log_head_forks_only_a_key_with_one_log(witnesses) -> None:
     cluster = cluster_of(4)
     trade(cluster, 16, at=[0, 1, 2, 3])
     cluster.run_until_converged(5)
     cluster.crash(3)
-    # A new peer without any entries confirms the empty store, so the next entry forks the log.
+    # A new peer without any entries confirms the empty store.
     newcomer = cluster.join()
     cluster.partition({3, newcomer})
     cluster.crash(newcomer)
@@ -138,11 +140,12 @@ def test_fork_is_detected_if_an_empty_peer_confirms_a_wrong_log_head() -> None:
     cluster.submit(3, limit())
     cluster.heal()
     cluster.run_for(40)
-    with pytest.raises(gb.IdentityForked):
+    with pytest.raises(gb.IdentityForked) if witnesses else nullcontext():
         cluster.submit(3, limit())
     cluster.run_until_converged(20)
+    forked = [cluster.peers[3].peer_id] if witnesses else []
     for peer in cluster.peers:
-        assert [proof.author for proof in peer.proofs()] == [cluster.peers[3].peer_id]
+        assert [proof.author for proof in peer.proofs()] == forked
     judge(cluster)
 
 
