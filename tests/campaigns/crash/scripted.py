@@ -318,7 +318,7 @@ def _corrupt_entry(path: Path) -> None:
         with closing(sqlite3.connect(copy)) as connection:
             signatures = connection.execute(
                 "SELECT signature FROM entries JOIN authors ON entries.author = number "
-                "WHERE authors.author = ? ORDER BY seq",
+                "WHERE substr(authors.author, -32) = ? ORDER BY number, seq",
                 (WITNESS.peer_id,),
             ).fetchall()
     places = [main.find(signature) for (signature,) in signatures]

@@ -113,7 +113,7 @@ class ClockScenario:
             pending = self.cluster.submit_nowait(index, limit())
             self.cluster.run_for(0.6)
             assert pending.receipts, pending.error
-            entry = peer.replica.logs[peer.peer_id].entries[-1]
+            entry = peer.replica.logs[peer.replica.writing.log].entries[-1]
             assert entry.time_ms <= self.true_ms + MAX_SHIFT_MS
 
 

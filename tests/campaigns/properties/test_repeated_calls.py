@@ -207,16 +207,17 @@ class Scenario:
     def _note_written(self, cluster: Cluster) -> None:
         """Record each peer's latest own entry, since peers prune old ones."""
         for peer in cluster.peers:
-            log = peer.replica.logs.get(peer.peer_id) if peer.alive else None
+            log = peer.replica.logs.get(peer.replica.writing.log) if peer.alive else None
             if log is not None and log.entries:
                 self.written[log.entries[-1].id] = log.entries[-1]
 
     def _log_of(self, author: gb.PeerId) -> Iterator[Entry]:
-        """Yield an author's complete log, newest first."""
-        head = self.cluster.peers[0].replica.head(author).head_id
-        while head != NO_ENTRY:
-            yield self.written[head]
-            head = self.written[head].prev
+        """Yield an author's complete logs, each with its newest entry first."""
+        for log in self.cluster.peers[0].replica.key_logs.of(author):
+            head = log.head_id
+            while head != NO_ENTRY:
+                yield self.written[head]
+                head = self.written[head].prev
 
 
 STEPS = (
