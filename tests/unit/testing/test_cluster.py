@@ -150,8 +150,8 @@ async def test_peer_restarts_with_kept_stale_or_lost_store(store, entries):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("options", "orders", "forks"), [({"rejoin": True}, 2, 0), ({}, 0, 1)])
-async def test_rejoin_keeps_a_lost_store_without_witnesses_from_forking(options, orders, forks):
+@pytest.mark.parametrize("options", [{"rejoin": True}, {}])
+async def test_lost_store_without_witnesses_needs_no_rejoin(options):
     """Only peer 1 holds the first order, and it is out of reach for ten seconds."""
     async with testing.open_cluster(GENESIS, 3) as cluster:
         cluster.partition({0, 1})
@@ -165,7 +165,7 @@ async def test_rejoin_keeps_a_lost_store_without_witnesses_from_forking(options,
         cluster.heal()
         await trio.sleep(60)
         holder = cluster.peers[1]
-        assert (len(holder.book("ONE").orders), len(holder.proofs())) == (orders, forks)
+        assert (len(holder.book("ONE").orders), len(holder.proofs())) == (2, 0)
 
 
 @pytest.mark.parametrize("options", [{}, {"dialable": [0]}])
