@@ -1,6 +1,6 @@
 """Measures per order and per peer, in runs whose counts are worked out by hand."""
 
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 
 import pytest
@@ -78,13 +78,14 @@ def slow_to_last(sender, receiver):
     return gb.Link((0.3, 0.3) if 3 in (sender, receiver) else (0.01, 0.01))
 
 
-async def bid(peer, after_s, count):
-    await trio.sleep(after_s)
-    await peer.submit([BID] * count, client_id=1)
-
-
 def late_order(peers):
-    """The orders of ``after_late_order``."""
+    """The orders of ``after_late_order``, timed from the start of the earlier program."""
+    first_start_s = cache(trio.current_time)
+
+    async def bid(peer, after_s, count):
+        await trio.sleep_until(first_start_s() + after_s)
+        await peer.submit([BID] * count, client_id=1)
+
     return {3: partial(bid, after_s=0.5, count=1), 0: partial(bid, after_s=0.6, count=4)}
 
 
