@@ -52,7 +52,7 @@ def test_sweep_finds_and_replays_a_file_that_is_written_in_place(monkeypatch):
         play_sweep(0, replay=story)
 
 
-@pytest.mark.parametrize(("kind", "fault"), [("listed", "forks"), ("sole", "double votes")])
+@pytest.mark.parametrize(("kind", "fault"), [("pruned", "forks"), ("sole", "double votes")])
 def test_judge_finds_second_signature_if_the_holders_come_too_late(kind, fault):
     with (
         patch.object(cases.Case, "holders_delay_s", 60),
