@@ -232,7 +232,7 @@ def _may_restart(before_s: Decimal, after_s: Decimal) -> bool:
     """
     (day, before), (other_day, after) = (divmod(time / _HOUR_S, 24) for time in (before_s, after_s))
     is_after_noon = 1 <= after < 6 and 9 <= before < 13
-    is_hour_repeated = 1 <= after < before < min(after + 1, 4)
+    is_hour_repeated = 1 <= after < before < 4 and before - after < 1
     return day == other_day and (is_after_noon or is_hour_repeated)
 
 
