@@ -20,6 +20,7 @@ from compatibility.released.write_recoveries import (
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.log_ids import count_before
 
 STAGES = "searching", "fetching", "settling", "confirmed"
 REDIAL_WAIT_S = 44
@@ -43,7 +44,7 @@ def test_mark_means_what_it_meant_to_the_release(stage, recorded, tmp_path):
 @virtual_time
 @pytest.mark.parametrize("folder", ["alice", *STAGES])
 @pytest.mark.usefixtures("legacy_roots")
-async def test_key_continues_its_log_beside_a_peer_that_holds_it(folder, recorded, tmp_path):
+async def test_key_reads_its_log_from_a_peer_before_it_signs(folder, recorded, tmp_path):
     network = gb.MemoryNetwork(link=gb.Link(latency=0.1), seed=1)
     async with (
         open_by_path(tmp_path / "bob", network, address="bob") as bob,
@@ -54,7 +55,7 @@ async def test_key_continues_its_log_beside_a_peer_that_holds_it(folder, recorde
         with trio.fail_after(10):
             receipt = await alice.submit(ORDER)
             await gb.wait_until_equal([alice, bob])
-        assert receipt.order_id.seq == ORDERS and not bob.proofs()
+        assert count_before(receipt.order_id.seq) == ORDERS and not bob.proofs()
         assert alice.position("BTC-USD").quantity == -1
 
 
@@ -72,14 +73,22 @@ async def test_search_resumes_with_the_rest_of_its_wait(recorded, tmp_path):
 
 
 @virtual_time
-async def test_store_that_has_seen_a_later_entry_never_signs_beside_a_stranger(recorded, tmp_path):
+async def test_store_that_has_seen_a_later_entry_signs_beside_a_stranger_in_a_new_log(
+    recorded, tmp_path
+):
     network = gb.MemoryNetwork(seed=1)
     async with (
         open_stranger(network),
         open_by_path(tmp_path / "fetching", network, bootstrap=["bob"]) as alice,
     ):
         await trio.sleep(3 * REDIAL_WAIT_S)
-        assert not alice.can_submit
+        await alice.submit(ORDER)
+        async with open_by_path(tmp_path / "bob", network, address="holder") as bob:
+            alice.join("holder")
+            await bob.wait_until_caught_up()
+            await gb.wait_until_equal([alice, bob])
+            assert bob.replica.key_logs.entry_count(alice.peer_id) == ORDERS + 1
+            assert not bob.proofs()
 
 
 @virtual_time
