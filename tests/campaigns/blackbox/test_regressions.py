@@ -174,3 +174,13 @@ async def test_ledger_page_in_a_replay_pause_is_continued_by_the_next_page(monke
         assert (await member.bill("ONE")).bought == first.quantity + second.quantity
         assert await read_page(member, history, "ONE", start=page.next) == [second]
         assert [read.paused_at for read in history.pages] == [2, None]
+
+
+async def test_cancel_orders_just_after_a_halt_cancels_what_a_reopening_could_expose():
+    async with testing.open_cluster(GENESIS, 2, witnesses=1) as cluster:
+        witness, member = cluster.peers
+        order_id = (await member.place(limit("sell"))).order.order_id
+        await witness.approve(gb.ListMarket(gb.Market("ONE", closes=gb.HALTED)), wait=True)
+        await cluster.wait_until_converged()
+        await member.cancel_orders()
+        assert member.commands("ONE")[-1].command == gb.CancelOrder(order_id)
