@@ -17,10 +17,15 @@ pytestmark = pytest.mark.long
 SHOP = gb.Genesis("shop", [gb.Market("TEA")])
 
 
-def skewed_pair(skew_s=2, **options):
-    """Return a cluster in which peer 0 has a slow clock, and offers tea."""
-    cluster = Cluster(SHOP, peers=2, witnesses=0, seed=1, store_delay=(0.02, 0.02), **options)
-    cluster.set_clock_offset(1, skew_s)
+def skewed_pair(skew_s, **options):
+    """Return a cluster in which peer 0 offers tea, and its time is ``skew_s`` behind peer 1's.
+
+    Two peers alone would keep the later clock, so each has a neighbour that confirms its own.
+    """
+    options |= {"topology": [(2, 0), (0, 1), (1, 3)], "store_delay": (0.02, 0.02)}
+    cluster = Cluster(SHOP, peers=4, witnesses=0, seed=1, **options)
+    for index in 1, 3:
+        cluster.set_clock_offset(index, skew_s)
     cluster.run_for(20)
     cluster.submit(0, gb.LimitOrder("TEA", "sell", price=5, quantity=1_000))
     cluster.run_for(5)
@@ -46,17 +51,17 @@ def record_writes(cluster, monkeypatch):
     return writes
 
 
-@pytest.mark.parametrize("skew_s", [1.6, 2, 30, 100])
+@pytest.mark.parametrize("skew_s", [0.6, 1, 29, 99])
 def test_trade_carries_over_if_its_peer_is_killed_as_it_shows_it(skew_s):
     """With less skew, the entry trades within the 200 ms for which received ones are batched."""
     cluster = skewed_pair(skew_s)
     buy_tea(cluster)
-    cluster.run_for(max(0, skew_s - 2))
+    cluster.run_for(max(0, skew_s - 1))
     while not cluster.peers[0].position("TEA").sold:
         cluster.run_for(0.001)
-    cluster.crash(0)
-    cluster.crash(1)
-    terms = cluster.genesis.changed(witnesses=[peer.peer_id for peer in cluster.peers])
+    for index in range(4):
+        cluster.crash(index)
+    terms = cluster.genesis.changed(witnesses=[peer.peer_id for peer in cluster.peers[:2]])
     network = cluster.continue_network(0, terms)
     for index in range(2):
         cluster.restart(index, network=network)
@@ -68,7 +73,7 @@ def test_trade_carries_over_if_its_peer_is_killed_as_it_shows_it(skew_s):
 @pytest.mark.parametrize("tolerance_ms", [250, 1_000])
 @pytest.mark.parametrize("gap_s", [0.01, 0.1, 0.21, 0.3])
 def test_store_covers_every_shown_trade_of_a_series_at_all_times(gap_s, tolerance_ms):
-    cluster = skewed_pair(5, settings=gb.ReplicaSettings(tolerance_ms=tolerance_ms))
+    cluster = skewed_pair(4, settings=gb.ReplicaSettings(tolerance_ms=tolerance_ms))
     peer, shown = cluster.peers[0], 0
     buy_tea(cluster, count=8, gap_s=gap_s)
     while shown < 8:
@@ -81,7 +86,7 @@ def test_store_covers_every_shown_trade_of_a_series_at_all_times(gap_s, toleranc
 @pytest.mark.parametrize("idle_s", [0, 0.3, 0.6, 0.9])  # anti-entropy may set the timer too
 def test_clock_advances_just_before_the_release_although_nobody_reads(idle_s):
     """The corrected clocks are 1 s apart, so the entry is released after 0.75 s."""
-    cluster = skewed_pair(2)
+    cluster = skewed_pair(1)
     peer = cluster.peers[0]
     cluster.run_for(idle_s)
     before = peer.store.clock_high_water
@@ -95,7 +100,7 @@ def test_clock_advances_just_before_the_release_although_nobody_reads(idle_s):
 
 
 def test_clock_is_stored_once_a_full_disk_has_room():
-    cluster = skewed_pair(2)
+    cluster = skewed_pair(1)
     buy_tea(cluster, gap_s=0.4)
     peer = cluster.peers[0]
     for is_failing in True, False:
@@ -104,7 +109,7 @@ def test_clock_is_stored_once_a_full_disk_has_room():
     assert replica_of(cluster.genesis, peer.store, peer.peer_id).trade_count() == 1
 
 
-@pytest.mark.parametrize(("skew_s", "count"), [(0, 1), (2, 2), (3_600, 1)])
+@pytest.mark.parametrize(("skew_s", "count"), [(0, 1), (1, 2), (3_600, 1)])
 def test_only_a_release_costs_an_idle_peer_a_write(skew_s, count, monkeypatch):
     cluster = skewed_pair(skew_s)
     writes = record_writes(cluster, monkeypatch)
@@ -112,7 +117,7 @@ def test_only_a_release_costs_an_idle_peer_a_write(skew_s, count, monkeypatch):
     assert len([write for write in writes if not write.peers]) == count
 
 
-@pytest.mark.parametrize("skew_s", [1.3, 2])
+@pytest.mark.parametrize("skew_s", [0.3, 1])
 def test_busy_peer_stores_the_clock_with_its_five_batches_per_second(skew_s, monkeypatch):
     cluster = skewed_pair(skew_s)
     writes = record_writes(cluster, monkeypatch)
@@ -121,7 +126,7 @@ def test_busy_peer_stores_the_clock_with_its_five_batches_per_second(skew_s, mon
 
 
 def test_entry_that_is_held_briefly_waits_for_its_batch(monkeypatch):
-    cluster = skewed_pair(1.35)
+    cluster = skewed_pair(0.35)
     writes = record_writes(cluster, monkeypatch)
     buy_tea(cluster, count=2, gap_s=0.12)
     cluster.run_for(1)

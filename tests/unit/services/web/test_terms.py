@@ -18,6 +18,7 @@ from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
+from gossipbook.peer import inspection
 from gossipbook.services import web
 from gossipbook.services.web.feed import MarketFeed
 from gossipbook.services.web.subjects import PeerSubject, describe
@@ -138,11 +139,12 @@ async def test_peer_with_a_slow_clock_refuses_orders_with_status_503() -> None:
         at_address(network, 3, "2", "0", "1", **options) as carol,
         client_of(carol) as client,
     ):
-        await until(lambda: "behind most" in (carol.submit_obstacle or ""), "clocks are compared")
+        reason = "behind the other peers'"
+        await until(lambda: reason in (carol.submit_obstacle or ""), "clocks are compared")
         response = await client.post("/api/orders", json=ORDER)
         assert (response.status_code, response.json()["error"]) == (503, "ClockError")
-        assert "behind the other peers'" in (await get(client, "/api/peer"))["obstacle"]
-        assert carol.entry_count == 0
+        assert reason in (await get(client, "/api/peer"))["obstacle"]
+        assert inspection.entry_count(carol) == 0
 
 
 # ---------------------------------------------------------------- messages about the peer
