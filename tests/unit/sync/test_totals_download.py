@@ -142,9 +142,12 @@ def test_trade_totals_are_downloaded_in_parts_over_lossy_links(
     monkeypatch: pytest.MonkeyPatch, activate
 ) -> None:
     monkeypatch.setattr(totals_download, "PART_BYTES", 100)
-    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=6)
+    cluster = gb.sim.Cluster(GENESIS, peers=4, witnesses=4, link=gb.Link(loss=0.3), seed=0)
     cluster.run_for(0.5)
     trade(cluster, 120, at=[0, 1, 2, 3])
+    cluster.run_until_converged(60)
+    for peer in cluster.peers:
+        assert peer.replica.checkpoints[0].number > 0, "the newcomer could replay every trade"
     cluster.join()
     cluster.run_until_converged(60)
     activate(cluster)
