@@ -116,7 +116,7 @@ def test_drawn_case_finds_removed_rule(monkeypatch, name):
 def test_shrunk_case_finds_a_guest_that_does_not_wait(monkeypatch):
     """Few draws reach this race, and each new limit of the product changes the draws."""
     world = World(liar="member", clock_step_s=0.3, has_guests=True, incidents=("power_cut",))
-    case = Case(seed=2481, world=world, acts=(Usurp(),))
+    case = Case(seed=2485, world=world, acts=(Usurp(),))
     play(case).check()
     await_only_proven_addresses(monkeypatch)
     with pytest.raises(Exception, match=r"^fork"):
