@@ -30,7 +30,7 @@ import gossipbook as gb
 
 async def trade(folder):
     keypair = gb.Keypair.generate()
-    genesis = gb.Genesis("imports", [gb.Market("X")], members=[keypair.peer_id])
+    genesis = gb.Genesis("imports", [gb.Market("X")], witnesses=[keypair.peer_id])
     transport = gb.TlsTransport("127.0.0.1:0")
     async with gb.open_peer(genesis, keypair, transport=transport, store=f"{folder}/db") as peer:
         before = set(sys.modules)

@@ -16,7 +16,7 @@ import pytest
 import trio
 from support.protocol_driver import key
 from support.task_backends import TaskTransport
-from support.trio_peers import drain_events
+from support.trio_peers import as_generated, drain_events
 from support.unconfigured import program_with
 from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
@@ -202,7 +202,7 @@ async def see_two_forks(transport, witnesses=(), handlers=()):
         async with member(transport, "ann", genesis=genesis) as ann:
             for name, price in product(["bob", "eve"], [1, 2]):
                 options = {"transport": transport(f"{name} {price}"), "alone": True}
-                async with gb.open_peer(genesis, KEYS[name], **options) as forker:
+                async with gb.open_peer(genesis, as_generated(KEYS[name]), **options) as forker:
                     forker._driver.log.explains_next_fork = False  # it shares Ann's stderr
                     await forker.submit(gb.LimitOrder("TEA", "buy", price=price, quantity=1))
                     forker.join("ann")

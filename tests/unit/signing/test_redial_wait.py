@@ -13,6 +13,8 @@ import gossipbook as gb
 pytestmark = pytest.mark.long
 
 PATIENT = gb.GossipConfig(rejoin_times_out=False)
+WITNESSED = {"witnesses": [key(9).peer_id]}
+"""Only a network with witnesses has a wait without a limit. This one's witness is away."""
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
@@ -51,7 +53,7 @@ async def test_wait_ends_although_the_only_visitor_has_left():
 @pytest.mark.parametrize("has_waited_before", [False, True])
 @virtual_time
 async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_before, caplog):
-    shop, store = Shop(), gb.MemoryStore()
+    shop, store = Shop(**WITNESSED), gb.MemoryStore()
     lost = {"rejoin": True, "store": store}
     async with shop.open(BOB, ANN) as bob:
         await shop.trade_and_leave(bob)
@@ -78,7 +80,7 @@ async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_befor
 
 @virtual_time
 async def test_wait_without_a_limit_is_announced_once_although_nobody_is_linked(caplog):
-    shop = Shop()
+    shop = Shop(**WITNESSED)
     async with shop.open(ANN, rejoin=True, config=PATIENT):
         await trio.sleep(4)
         assert "take a new name" in caplog.text
@@ -89,7 +91,7 @@ async def test_wait_without_a_limit_is_announced_once_although_nobody_is_linked(
 
 @virtual_time
 async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
-    shop = Shop()
+    shop = Shop(**WITNESSED)
     files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
     gb.Keypair.generate().save(files["key_path"])
     async with shop.open(VISITOR, ANN):

@@ -178,7 +178,8 @@ async def test_continuation_keeps_the_mark(tmp_path):
 @pytest.mark.parametrize("looks_intact", [False, True])
 @virtual_time
 async def test_restart_remembers_an_entry_that_has_proven_a_longer_log(looks_intact):
-    shop, options = Shop(**LISTED), {"store": gb.MemoryStore(), "rejoin": True}
+    shop = Shop(**LISTED | {"witnesses": [key(4).peer_id]})
+    options = {"store": gb.MemoryStore(), "rejoin": True}
     shop.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=20_000))
     async with shop.open(BOB) as bob:
         if looks_intact:
