@@ -130,6 +130,7 @@ class Liar(Adversary):
     """Begins logs in its first rounds, and lies about the honest peers' logs throughout."""
 
     ROUNDS = 3
+    LARGE_LOGS = 4
     lies: list[str]
     draw: Random
     log_count = 0
@@ -156,7 +157,7 @@ class Liar(Adversary):
         """Exceed the budget with a few logs, none of which does so alone."""
         if self.acts == 1:
             count = MAX_HELD_BYTES // MAX_PAYLOAD_BYTES // 3
-            for log in self._new_logs(4):
+            for log in self._new_logs(self.LARGE_LOGS):
                 chain = self._chain(log, LATEST_HLC, *[bytes(MAX_PAYLOAD_BYTES)] * count)
                 self._publish([[entry] for entry in chain], shuffles=False)
 
