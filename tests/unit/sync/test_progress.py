@@ -121,7 +121,7 @@ def test_hold_ends_with_the_frontier_that_follows_it_and_is_not_repeated():
 def test_distance_grows_with_each_link_and_never_returns_to_its_sender(distance, passed_on):
     peer = with_fetching_contact(distance)
     peer.link(2, 3, b"other", dialled=False)
-    announced = map(peer.protocol._catch_up._fetch_distance_for, peer.protocol.links)
+    announced = peer.protocol._catch_up._fetch_distances_for(list(peer.protocol.links))
     assert list(announced) == [0, passed_on]
 
 
