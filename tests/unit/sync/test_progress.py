@@ -105,6 +105,12 @@ def with_fetching_contact(distance=1):
     return peer
 
 
+def announced_distances(peer):
+    links = list(peer.protocol.links)
+    distances = peer.protocol._catch_up._fetch_distances_for(links)
+    return {link.id: distance for link, distance in zip(links, distances, strict=True)}
+
+
 def test_hold_ends_with_the_frontier_that_follows_it_and_is_not_repeated():
     peer = with_fetching_contact()
     peer.receive(1, ping())
@@ -121,8 +127,15 @@ def test_hold_ends_with_the_frontier_that_follows_it_and_is_not_repeated():
 def test_distance_grows_with_each_link_and_never_returns_to_its_sender(distance, passed_on):
     peer = with_fetching_contact(distance)
     peer.link(2, 3, b"other", dialled=False)
-    announced = peer.protocol._catch_up._fetch_distances_for(list(peer.protocol.links))
-    assert list(announced) == [0, passed_on]
+    assert announced_distances(peer) == {1: 0, 2: passed_on}
+
+
+def test_fetching_is_announced_only_to_links_that_lack_the_awaited_entries():
+    peer, head = Peer(b"contact"), Head(key(9).peer_id, 3, bytes([1] * 32), None)
+    for link, heads in enumerate([(head,), (head,), ()], 1):
+        peer.link(link, link + 1, b"other", dialled=False)
+        peer.receive(link, AllHeads(heads))
+    assert announced_distances(peer) == {1: 0, 2: 0, 3: 1}
 
 
 def test_link_that_closes_after_its_hold_defaults():
