@@ -260,7 +260,8 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
     """Convert a command to ticks and lots, as `author` would sign it.
 
     Raises `UnknownMarket`. Raises `InvalidCommand` if an amount is not a multiple of the tick or
-    lot size or exceeds 2^63 - 1 units, or if the target is another author's order.
+    lot size or exceeds 2^63 - 1 units, if the target is another author's order, or for an expiry
+    in a patient market.
     """
     if isinstance(command, LimitOrder):
         index = genesis.revision_of(command.market)
@@ -271,7 +272,7 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
             market.price_to_ticks(command.price),
             market.quantity_to_lots(command.quantity),
             NUMBERS[command.time_in_force, command.post_only],
-            _expires_ms(command.expires),
+            _expires_ms(command.expires, market),
         )
     if isinstance(command, MarketOrder):
         index = genesis.revision_of(command.market)
@@ -290,7 +291,7 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
             0 if command.price is None else market.price_to_ticks(command.price),
             0 if command.quantity is None else market.quantity_to_lots(command.quantity),
             0 if command.reduce_by is None else market.quantity_to_lots(command.reduce_by),
-            _expires_ms(command.expires),
+            _expires_ms(command.expires, market),
         )
     raise InvalidCommand(
         f"{command!r} is not a command; "
@@ -331,9 +332,14 @@ def expiry(expires_ms: int) -> datetime | None:
     return time_at(min(expires_ms, _LATEST_MS)) if expires_ms else None
 
 
-def _expires_ms(expires: Expiry | None) -> int:
+def _expires_ms(expires: Expiry | None, market: Market) -> int:
     if expires is None:
         return 0
+    if market.patient:
+        raise InvalidCommand(
+            f"expires={expires} is not allowed: {market.symbol} is patient, so its orders rest "
+            "until it is halted. Omit `expires`, and cancel the order to end it earlier"
+        )
     return -(expires // _MS) if isinstance(expires, timedelta) else ms_at(expires)
 
 

@@ -12,7 +12,7 @@ round, unless it also sets the opening to that close or later.
 
 A halt is a close that has always passed; its round ends with its seal. Checkpoints do not record
 when a revision took effect. So after a state sync, only the closes count that had passed at the
-last look.
+last look. A patient market has no close but its halt.
 """
 
 from typing import NamedTuple
@@ -40,7 +40,7 @@ class CloseWatch:
         self._opens_ms = self._closes_ms = 0
         if replica.genesis.lists(symbol):
             market = replica.genesis.market(symbol)
-            self._opens_ms, self._closes_ms = market.opens_ms, market.closes_ms
+            self._opens_ms, self._closes_ms = market.opens_ms, market._deadline_ms
         self._end = _End(self._closes_ms, self._closes_ms)  # of the latest revision's round
         if self._closes_ms == ms_at(HALTED):  # at the latest seal, or some time before it
             self._end = _End(self._closes_ms, max(self._closes_ms, self._sealed_ms))
@@ -74,9 +74,9 @@ class CloseWatch:
             if revision.symbol != self._symbol:
                 continue
             self._opens_ms = revision.opens_ms
-            if revision.closes_ms != self._closes_ms:
+            if revision._deadline_ms != self._closes_ms:
                 self._move_close(
-                    revision.closes_ms,
+                    revision._deadline_ms,
                     earliest_ms=sealed.revised_ms.get(number, self._sealed_ms),
                     latest_ms=sealed.revised_ms.get(number, sealed.time_ms),
                 )

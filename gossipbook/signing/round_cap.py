@@ -53,14 +53,14 @@ def may_have_been_capped(
     if command.expires_ms < 0:  # a lifetime, which counts from the signature
         command = command._replace(expires_ms=signed_ms - command.expires_ms)
     is_close = genesis.continues is not None or any(
-        revision.closes_ms == stored_ms for revision in _revisions_like(command.market, genesis)
+        revision._deadline_ms == stored_ms for revision in _revisions_like(command.market, genesis)
     )
     return is_close and stored_ms > 0 and _outlasts(command, stored_ms)
 
 
 def has_had_close(command: Placement, genesis: Genesis) -> bool:
     """Return whether a close in this network can have shortened an order's expiry."""
-    return any(revision.closes for revision in _revisions_like(command.market, genesis))
+    return any(revision._deadline_ms for revision in _revisions_like(command.market, genesis))
 
 
 def _cap_ms(
@@ -69,6 +69,8 @@ def _cap_ms(
     """Return the cap of the commands that name revision ``number``; 0 for none."""
     named = genesis.revisions[number]
     latest = genesis.market(named.symbol)
+    if latest.patient:
+        return 0  # it has only one round, and would reject an expiry
     if 0 < called_ms < named.closes_ms <= signed_ms and _was_halted(number, genesis):
         last = _last_of_round(number, genesis)
         is_extending = last == latest and _is_postponed(latest, expected)

@@ -29,7 +29,7 @@ def revised(
         return snapshot
     state = decode_market(snapshot) if snapshot else EMPTY_SNAPSHOT
     state = converted(state, Units.between(old, new), new)
-    if new.closes_ms and new.closes_ms != old.closes_ms:
+    if new._deadline_ms and new._deadline_ms != old._deadline_ms:
         state = _cap_expiries(state, max(new.closes_ms, sealed_ms))
     if not new.funds:
         state = state._replace(holdings={})

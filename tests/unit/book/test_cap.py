@@ -30,9 +30,9 @@ def test_cap_is_read_from_toml():
     "genesis",
     [gb.Genesis("club", [CAPPED]), gb.Genesis("club", [gb.Market("TEA")]).with_revisions([CAPPED])],
 )
-def test_network_file_with_a_cap_has_version_4_and_survives_wrapping(genesis, tmp_path):
+def test_network_file_with_a_cap_survives_wrapping(genesis, tmp_path):
     genesis.save(path := tmp_path / "club.network")
-    assert path.read_text().startswith("gossipbook network 4\n")
+    assert path.read_text().startswith("gossipbook network 5\n")
     path.write_text(path.read_text().replace("\n", " "))
     assert gb.Genesis.load(path).markets == (CAPPED,)
 
