@@ -308,6 +308,21 @@ async def test_twins_lose_nothing_and_do_not_both_go_on(tmp_path, idle_s):
                 await twin.submit(bid(9))
 
 
+async def test_twin_that_has_been_reported_does_not_count_as_alone(tmp_path):
+    async with open_laptops(tmp_path) as laptops:
+        await laptops.start("bob")
+        await visit(laptops, "ann", 1, "bob")
+        laptops.copy("ann", "twin")
+        await laptops.start("ann", "bob")
+        await trio.sleep(5)
+        twin = await laptops.start("twin", "bob", dialable=False)
+        await trio.sleep(15)
+        await laptops.stop("bob", "ann")
+        await trio.sleep(1)
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="another process uses this key"):
+            await twin.submit(bid(2))
+
+
 async def test_late_entries_of_a_stopped_twin_do_not_stop_the_other(tmp_path):
     async with open_laptops(tmp_path) as laptops:
         ann, _ = await start_twins(laptops)
