@@ -12,8 +12,9 @@ import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, Placement
 from gossipbook.consensus.messages import Votes
-from gossipbook.gossip.fetching import News
-from gossipbook.gossip.forks import ForkProofs
+from gossipbook.gossip.anti_entropy import AllHeads
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import ForkProofs, GetIds
 from gossipbook.log import author_log
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run, sign_entry, signed_header
@@ -232,3 +233,51 @@ def test_entries_that_depend_on_each_other_block_only_their_own_logs():
     publish(club, [accomplice.write(BID, hlc=hlc, dependencies=((cheat.author, 1),))], to={0})
     club.peers[0].place(ORDER, deadline=1)
     assert club.peers[0].replica.delivery.held_count == 2
+
+
+class TestLogWithoutRoom:
+    """Peer 0 has no room for the cheat's key. The others hold a log that is due in a minute."""
+
+    @pytest.fixture
+    def refusing(self, monkeypatch):
+        def refuse(*, room_after_s):
+            monkeypatch.setattr(key_logs, "MAX_HOLDING_LOGS", 1)
+            club, cheat = running_club(witnesses=0)
+            club.partition({0, CHEAT})
+            filler = cheat.further(1).write(BID, hlc=hlc_in(club, room_after_s))
+            publish(club, [filler], to={0})
+            club.partition({0})
+            refused = cheat.further(2)
+            publish(club, [refused.write(hlc=hlc_in(club, 60), payload=JUNK)])
+            club.crash(CHEAT)
+            club.heal()
+            club.run_for(20)
+            assert club.peers[0].replica.head(refused.author).length == 0
+            return club, refused
+
+        return refuse
+
+    def test_is_not_fetched_again_until_it_is_due(self, refusing):
+        club, refused = refusing(room_after_s=600)
+        statistics, replica = club.peers[0].running.statistics, club.peers[0].replica
+        assert statistics.novel_bytes > len(JUNK), "it has been fetched"
+        before = statistics.novel_bytes
+        club.run_for(30)
+        assert statistics.novel_bytes == before
+        assert club.seconds_until(lambda: replica.head(refused.author).length, at_most=30)
+
+    def test_is_fetched_once_there_is_room(self, refusing):
+        club, refused = refusing(room_after_s=30)
+        head = partial(club.peers[0].replica.head, refused.author)
+        assert club.seconds_until(lambda: head().length, at_most=25)
+
+    def test_is_fetched_from_a_link_whose_branch_is_due(self, refusing):
+        club, refused = refusing(room_after_s=600)
+        for kind in (News, AllHeads):
+            club.lie(CHEAT, kind, lambda message, recipient: message if recipient == 0 else None)
+        club.withhold(CHEAT, GetEntries, GetIds, ForkProofs)  # so only peer 0 can find the fork
+        club.restart(CHEAT, store="lost")
+        due = refused.branch(0).write(BID, hlc=hlc_in(club, 0))
+        club.peers[CHEAT].replica.add([due], local_ms=club.peers[0].running.local_ms)
+        head = partial(club.peers[0].replica.head, refused.author)
+        assert club.seconds_until(lambda: head().forked_at == 0, at_most=20)

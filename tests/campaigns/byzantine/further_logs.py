@@ -130,7 +130,7 @@ class Liar(Adversary):
     """Begins logs in its first rounds, and lies about the honest peers' logs throughout."""
 
     ROUNDS = 3
-    LARGE_LOGS = 4
+    LARGE_LOGS = 7  # more than both budgets together
     lies: list[str]
     draw: Random
     log_count = 0

@@ -1,7 +1,7 @@
 """A liar's further logs do no harm, and the runs find a defence that is missing."""
 
 import pytest
-from campaigns.byzantine.further_logs import LIES, Liar, play_seed
+from campaigns.byzantine.further_logs import LIES, play_seed
 from campaigns.byzantine.oracles import Violation
 
 from gossipbook.framework.claims import ClaimTimer
@@ -32,7 +32,6 @@ SABOTAGES = {
 def test_lie_finds_missing_defence(lie, monkeypatch):
     oracle, *sabotage = SABOTAGES[lie]
     monkeypatch.setattr(*sabotage)
-    monkeypatch.setattr(Liar, "LARGE_LOGS", 7)  # more than both budgets together
     if oracle == "sign":  # the liar's peer admits that it lacks the entries
         monkeypatch.setattr(LengthClaims, "withdraw", lambda *_: None)
     with pytest.raises(Violation, match=f"^{oracle}:"):
