@@ -15,7 +15,8 @@ sealed approvals, and applies their changes.
 
 Modules, in reading order::
 
-    before signing            approving.py (listings), stating.py (names and key successions)
+    before signing            approving.py (listings), stating.py (names and key successions),
+                              late_orders.py (the halt of a patient market)
     afterwards                own_approvals.py, own_listings.py, open_change.py
     the outcome               goals.py
     the other witnesses       approval_requests.py, held_answers.py

@@ -22,6 +22,13 @@ from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.replica.replica import Replica
 
 
+def is_halted_for_good(symbol: str, replica: Replica) -> bool:
+    """Return whether a patient market's halt is sealed. No later seal can change its trades, so
+    even a peer that is offline has them all.
+    """
+    return replica.genesis.lists(symbol) and replica.genesis.market(symbol)._is_halted_for_good
+
+
 class _End(NamedTuple):
     """The end of a round. The two bounds differ only if the watch has not seen a halt's time."""
 

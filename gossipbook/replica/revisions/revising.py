@@ -29,7 +29,10 @@ def revised(
         return snapshot
     state = decode_market(snapshot) if snapshot else EMPTY_SNAPSHOT
     state = converted(state, Units.between(old, new), new)
-    if new._deadline_ms and new._deadline_ms != old._deadline_ms:
+    if old._awaits_halt and new._is_halted_for_good:
+        # No reopening can let these orders trade, so the halt's own seal makes their expiry final.
+        state = _cap_expiries(state, max(new.closes_ms, sealed_ms - MAX_BACKDATING_MS))
+    elif new._deadline_ms and new._deadline_ms != old._deadline_ms:
         state = _cap_expiries(state, max(new.closes_ms, sealed_ms))
     if not new.funds:
         state = state._replace(holdings={})
@@ -52,8 +55,8 @@ def why_unfit(snapshot: bytes, old: Market, new: Market, *, sealed_ms: int) -> s
 
 
 def _cap_expiries(state: MarketSnapshot, end_ms: int) -> MarketSnapshot:
-    """Make every resting order expire by ``end_ms``. That time must not precede the latest seal,
-    since expiries that are final must not change.
+    """Make every resting order expire by ``end_ms``. That time must not precede the latest seal's
+    ``not_before_ms``, since expiries that are final must not change.
     """
 
     def shortened(order: DumpedOrder) -> DumpedOrder:
