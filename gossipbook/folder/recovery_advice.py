@@ -29,7 +29,8 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
     """Return the lines that explain why a peer that has just opened must recover; none if it need
     not.
     """
-    if peer.running.first_state is not FirstState.RECOVER:
+    is_guest = member.evidence.is_guest and not inspection.is_sole_witness(peer)
+    if is_guest or peer.running.first_state is not FirstState.RECOVER:
         return []
     advise = _after_loss if peer.running.is_store_lost else _after_copy
     lines = advise(member, is_volunteer=inspection.runs_autopilot(peer))

@@ -200,7 +200,9 @@ class Market:
         if may_have_recovered and self._reaches_watermark(machine):
             self._in_doubt.discard(machine)
         is_trusted = machine not in self._in_doubt
-        is_former = not is_sole_witness and MemberFolder(machine.folder).watermark.exists()
+        folder = MemberFolder(machine.folder)
+        has_hosted = folder.watermark.exists() and not Watermark.read(folder).is_guest
+        is_former = has_hosted and not is_sole_witness
         _include(self._untouched, machine, is_trusted and is_sole_witness)
         _include(self._untouched_former, machine, is_trusted and is_former)
         _include(self._crashed_as_host, machine, is_trusted and is_sole_witness and crashes)
