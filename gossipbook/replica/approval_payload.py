@@ -27,6 +27,7 @@ from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId, is_valid_peer_id
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.log.seal import LEVEL
+from gossipbook.replica.levels import has_term_of_level_2
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange, Remove, Replace
 from gossipbook.replica.statements import Statement, read_statement
 
@@ -197,8 +198,9 @@ def decode_approvals(
 
 def level_of(payload: Payload | None) -> int:
     """Return the lowest level at which an approval counts."""
-    has_cap = isinstance(payload, SignedListing) and payload.market.max_open_orders is not None
-    return 2 if has_cap or isinstance(payload, Withdrawal | Demote) else 1
+    if isinstance(payload, SignedListing):
+        return 2 if has_term_of_level_2(payload.market) else 1
+    return 2 if isinstance(payload, Withdrawal | Demote) else 1
 
 
 @lru_cache(maxsize=256)  # pending changes are read again and again, and checking a key is slow

@@ -271,9 +271,10 @@ class Builder:
             return None
         else:
             # The listing then preserves the market's current terms.
-            old = revisions[-1].without_terms()
+            old = revisions[-1]
+            sizes = old.tick_size / ticks, old.lot_size / lots
             try:
-                market = replace(old, tick_size=old.tick_size / ticks, lot_size=old.lot_size / lots)
+                market = Market(symbol, *sizes, old.self_trade)
             except UsageError:  # the sizes cannot be divided further
                 return None
         self._revisions.setdefault(symbol, []).append(market)

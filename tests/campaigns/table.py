@@ -39,6 +39,7 @@ IN_PROCESS = SIMULATOR | {
     "black-box": Campaign("blackbox.run:play_cases", "100 schedules on real peers per seed"),
     "black-box-tiny": Campaign("blackbox.run:play_tiny", TINY_SUMMARY),
     "black-box-funds": Campaign("blackbox.run:play_cases_with_funds", "50 with funds per seed"),
+    "black-box-patient": Campaign("blackbox.run:play_patient_cases", "50 with a patient market"),
     "black-box-markets": Campaign("blackbox.round_markets:play_cases", "50 with a market a round"),
     "black-box-levels": Campaign("blackbox.run:play_governed_cases", "50 with governance per seed"),
     "folders": Campaign("folders.campaign:play_random_story", "folders are copied, lost, restored"),

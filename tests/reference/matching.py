@@ -85,6 +85,10 @@ def log_with(seq: int) -> int:
     return seq // 2**18 if seq >= 2**62 else 0
 
 
+def awaits_halt(market: Market) -> bool:
+    return market.patient and market.closes != _time(1)
+
+
 class NaiveMarket:
     def __init__(self, market: Market) -> None:
         self.market = market
@@ -128,7 +132,9 @@ class NaiveMarket:
             self.resting.remove(order)
             self._cancelled(order, "expired")
         expired, self.now = self.now, []
-        if isinstance(instruction, Cancellation):
+        if isinstance(instruction, Cancellation) and self._is_frozen(key):
+            self._reject("market-closed")
+        elif isinstance(instruction, Cancellation):
             self._cancel(key, instruction)
         elif call is not None and (original := self._repeated_by(key, instruction, call)):
             self._refuse(key, instruction, "repeated")
@@ -136,6 +142,8 @@ class NaiveMarket:
                 self.originals[key] = original
         elif self._is_closed():
             self._refuse(key, instruction, "market-closed")
+        elif awaits_halt(self.market) and instruction.expires_ms:
+            self._refuse(key, instruction, "expired")
         elif isinstance(instruction, Placement):
             self._place(key, instruction)
         else:
@@ -166,11 +174,17 @@ class NaiveMarket:
     # Hours.
 
     def _is_closed(self) -> bool:
-        now, opens, closes = _time(self.now_ms), self.market.opens, self.market.closes
+        now = self.time if awaits_halt(self.market) else _time(self.now_ms)
+        opens, closes = self.market.opens, self.market.closes
         return (opens is not None and now < opens) or (closes is not None and now >= closes)
 
+    def _is_frozen(self, cancel: Key) -> bool:
+        """Return whether a patient market's close rejects this cancel. It spares a closed log's."""
+        closes, is_signed = self.market.closes, cancel[1] < 2**63 - 2**18
+        return awaits_halt(self.market) and is_signed and closes is not None and self.time >= closes
+
     def _until_close(self, expires_ms: int, not_before_ms: int = 0) -> int:
-        if self.market.closes is None:
+        if self.market.closes is None or awaits_halt(self.market):
             return expires_ms
         close_ms = max((self.market.closes - EPOCH) // timedelta(milliseconds=1), not_before_ms)
         return min(expires_ms, close_ms) if expires_ms else close_ms
@@ -249,6 +263,8 @@ class NaiveMarket:
         resting orders.
         """
         moves_close = market.closes != self.market.closes
+        if awaits_halt(self.market):
+            seal_ms -= 2_000
         self.market = market
         if market.funds is None:
             self.transfers, self.retired, self.draws_on = [], set(), {}

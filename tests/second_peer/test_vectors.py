@@ -18,7 +18,7 @@ pytestmark = [
 ]
 
 
-def test_second_peer_passes_every_vector_that_needs_no_witness() -> None:
+def test_second_peer_passes_every_vector_that_needs_no_seal() -> None:
     cases = [
         case for file in ("matching", "payloads", "signatures") for case in read(file)["cases"]
     ]

@@ -26,7 +26,7 @@ from campaigns.blackbox.tap import Tap
 from campaigns.blackbox.trader import FAR_FUTURE
 
 import gossipbook as gb
-from gossipbook.book.payload import Placement, Replacement, dated, to_instructions
+from gossipbook.book.payload import Cancellation, Placement, Replacement, dated, to_instructions
 from gossipbook.genesis import ms_at
 
 
@@ -272,6 +272,7 @@ class Checker:
             if signed:
                 seal = max(call.seal, self.reference.seal_covering(signed[-1].entry))
                 resting = self.reference.resting_after(seal) - self.reference.seals[seal].expired
+                resting -= self._cancelled_too_late(signed, after_seal=call.seal)
                 left = [
                     command.command_id
                     for command in signed
@@ -281,6 +282,21 @@ class Checker:
                     and self._must_know(command, call.ended_s)
                 ]
                 require(not left, "cancel_orders leaves nothing", f"{left} at {call.ended_s:.3f} s")
+
+    def _cancelled_too_late(self, signed: list[Logged], *, after_seal: int) -> set[gb.OrderId]:
+        """Return the targets of the cancels that a patient market's close rejected after a seal."""
+        reference, targets = self.reference, set()
+        for command_id, cancel, _, entry in signed:
+            if (
+                not isinstance(cancel, Cancellation)
+                or not reference.markets[command_id.market].market.patient
+            ):
+                continue
+            seal = reference.seal_covering(entry)
+            closes_ms = reference.seals[seal - 1].market(command_id.market).closes_ms
+            if seal > after_seal and 0 < closes_ms <= entry.time_ms:
+                targets.add(command_id._replace(seq=cancel.target_seq, index=cancel.target_index))
+        return targets
 
     # ---------------------------------------------------------------- readers
 

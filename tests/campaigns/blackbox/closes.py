@@ -98,7 +98,7 @@ def _made_in(states: list[AfterSeal]) -> range:
 def _end_before(number: int, symbol: str, reference: Reference) -> float:
     """Return when the round ended whose close this revision has moved; infinity if it had not."""
     revisions, seals = reference.revisions, reference.seals
-    if revisions[number].symbol != symbol:
+    if revisions[number].symbol != symbol or revisions[number].patient:
         return inf
     earlier = [n for n in reversed(range(number)) if revisions[n].symbol == symbol]
     closes_ms = revisions[earlier[0]].closes_ms
@@ -112,4 +112,6 @@ def _end_before(number: int, symbol: str, reference: Reference) -> float:
 
 
 def _is_closed(state: AfterSeal, symbol: str) -> bool:
+    if state.market(symbol).patient:
+        return state.market(symbol).closes == gb.HALTED
     return 0 < state.market(symbol).closes_ms <= state.time_ms - BACKDATING_MS

@@ -98,6 +98,7 @@ class FundsChecker:
             else:
                 markets, time = reference.genesis.markets, trade.time
             (market,) = [market for market in markets if market.symbol == trade.market]
+            time = trade.time if market.patient else time
             is_open = (market.opens or time) <= time and (not market.closes or time < market.closes)
             require(is_open, "nothing trades outside the hours", f"{trade} at {time} in {market}")
 

@@ -33,6 +33,9 @@ def check_order_is_read(
 
 def check_cancels_are_read(peer: gb.Peer, receipts: list[gb.Receipt]) -> None:
     cancelled = {receipt.order_id for receipt in receipts}
+    # A patient market rejects cancels after its close.
+    may_stay = {m.symbol for m in peer.genesis.markets if m.patient and not m.is_open(peer.now())}
+    cancelled = {order_id for order_id in cancelled if order_id.market not in may_stay}
     left = [order for order in peer.orders() if order.order_id in cancelled]
     require(not left, RULE, f"cancel_orders() has left {left}")
 

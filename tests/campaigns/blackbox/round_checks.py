@@ -143,6 +143,8 @@ def signed_forms(
     wanted: Instruction, command: Logged, tap: Tap, reference: Reference
 ) -> list[Instruction]:
     """Return the forms in which a dated command can have been signed in the place of another."""
+    if reference.revisions[command.instruction.market].patient:
+        return [wanted]
     known, revisions = known_revisions(command, tap, reference), reference.revisions
     closes_ms = [revisions[number].closes_ms for number in known]
     caps_ms = [close_ms if close_ms > command.signed_ms else 0 for close_ms in closes_ms]

@@ -40,7 +40,7 @@ from campaigns.blackbox.reference import Reference
 from campaigns.blackbox.rounds import SYMBOL, Rounds, RoundsPlayer, draw_rounds
 from campaigns.blackbox.settlement import grant_funds, treasurer, wait_for_grants
 from campaigns.blackbox.tap import Tap
-from campaigns.blackbox.terms import lower_funds, with_changes, with_terms
+from campaigns.blackbox.terms import PATIENT_CHANGES, at, lower_funds, with_changes, with_terms
 from campaigns.blackbox.trader import Trader
 from campaigns.blackbox.wakings import checking_wakings
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -104,6 +104,15 @@ GOVERNED_NETWORKS = (
 
 GOVERNED_FAULTS = ("lost_store", "membership", "absence", "listing", "clock")
 """The rare faults that bear on the level and its rules."""
+
+PATIENT_NETWORKS = (
+    (3, 1, None),
+    (4, 1, [0]),
+    (2, 1, None),
+    (4, 4, None),
+    (5, 4, None),
+    (4, 3, None),
+)
 
 TCP_SHARE = 0.25
 TRADING_AFTER_STEPS_S = 3.0
@@ -174,9 +183,9 @@ class Case(NamedTuple):
 
 def _genesis(checkpoint_every: int, markets: tuple[gb.Market, ...], *, is_open: bool) -> gb.Genesis:
     members = None if is_open else [PLACEHOLDER_MEMBER]
-    return with_witness_terms(
-        gb.Genesis("black box", markets, members), checkpoint_every=checkpoint_every
-    )
+    witnesses = [PLACEHOLDER_MEMBER] if any(market.patient for market in markets) else None
+    genesis = gb.Genesis("black box", markets, members, witnesses=witnesses)
+    return with_witness_terms(genesis, checkpoint_every=checkpoint_every)
 
 
 def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case:
@@ -335,6 +344,24 @@ def cases_with_funds(draw, *, networks=()) -> Case:
 
 
 @st.composite
+def patient_cases(draw) -> Case:
+    """Draw a case whose second market is patient, and usually closes during the faults. The
+    witnesses change its terms, and most often halt it after the last step.
+    """
+    focus = "partition", "crash", "absence", "sleep", "membership", "listing"
+    case = draw(cases(networks=PATIENT_NETWORKS) | cases(focus, networks=PATIENT_NETWORKS))
+    random, schedule = Random(repr(case)), case.schedule
+    market = draw(with_terms(MARKETS[1], peers=schedule.peers, is_open=case.is_open))
+    closes = random.choice((None, at(3.5), at(5), at(8), at(14)))
+    market = replace(market, closes=closes, patient=True)
+    steps = draw(with_changes(schedule.steps, [market], PATIENT_CHANGES))
+    if random.random() < 0.75:
+        halt = testing.MarketListing(gb.Market(market.symbol, closes=gb.HALTED))
+        steps = (*steps, testing.RunFor(1_000), testing.Begin(halt))
+    return case._replace(schedule=replace(schedule, steps=steps), markets=(MARKETS[0], market))
+
+
+@st.composite
 def governed_cases(draw) -> Case:
     """Draw a case in which the witnesses raise the protocol level, use its rules, or both."""
     peers, witnesses, dialable = draw(st.sampled_from(GOVERNED_NETWORKS))
@@ -359,8 +386,8 @@ def play_governed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counte
 def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
     """Check ``size`` cases, of which two fifths play rounds, a sixth have long histories, an eighth
     each have the autopilot or a bot that keeps pausing, and a few have a runaway bot. A third of
-    the others have one witness and her guests. A further tenth has witnesses with skewed clocks.
-    ``check_case(Case(...))`` reproduces one that fails.
+    the others have one witness and her guests. A further tenth has witnesses with skewed clocks,
+    and another a patient market. ``check_case(Case(...))`` reproduces one that fails.
     """
     faults = testing.FAULT_KINDS
     round_count, pause_count, flood_count = 2 * size // 5, size // 8, size // 25
@@ -376,6 +403,8 @@ def play_cases(seed: int, *, size: int = 100, shrink: int = 1) -> Counter[str]:
         counts += play_autopilot_cases(seed, size=autopilot_count, shrink=shrink)
     if skewed_count := size // 10:
         counts += play_skewed_cases(seed, size=skewed_count, shrink=shrink)
+    if patient_count := size // 10:
+        counts += play_patient_cases(seed, size=patient_count, shrink=shrink)
     counts += play_pauses(seed, size=pause_count)
     return counts + play_floods(seed, size=flood_count)
 
@@ -403,6 +432,10 @@ def play_long_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[st
 def play_skewed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
     drawn = skewed_cases().map(_sometimes_over_tcp)
     return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+def play_patient_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(patient_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_autopilot_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -594,6 +627,9 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
     return {
         "schedules": 1,
         "trades": sum(naive.trades for naive in reference.markets.values()),
+        "patient trades": sum(
+            naive.trades for naive in reference.markets.values() if naive.market.patient
+        ),
         "retries": len(attempts) - len(history.intents),
         "refusals": sum(attempt.outcome == "not placed" for attempt in attempts),
         "unknown outcomes": sum(attempt.outcome == "unknown" for attempt in attempts),

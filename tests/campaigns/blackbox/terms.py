@@ -22,6 +22,8 @@ ENDOWMENTS = (gb.Funds(6, 600), gb.Funds(3, 300), gb.Funds(12, 1_500), gb.Funds(
 """
 
 CHANGES = ("raise", "raise", "halt", "halt", "reopen", "close soon", "next round")
+PATIENT_CHANGES = ("raise", "close soon", "close soon", "reopen", "next round")
+"""These have no halt, after which a later change would never take effect."""
 
 
 def at(seconds: float) -> datetime:
@@ -43,11 +45,11 @@ def with_terms(draw, market: gb.Market, *, peers: int, is_open: bool) -> gb.Mark
 
 
 @st.composite
-def with_changes(draw, steps: Sequence[Step], markets: Sequence[gb.Market]) -> tuple[Step, ...]:
+def with_changes(
+    draw, steps: Sequence[Step], markets: Sequence[gb.Market], kinds: Sequence[str] = CHANGES
+) -> tuple[Step, ...]:
     """Insert changes of terms between the steps of a schedule."""
-    change = st.tuples(
-        st.integers(0, len(steps)), st.sampled_from(CHANGES), st.sampled_from(markets)
-    )
+    change = st.tuples(st.integers(0, len(steps)), st.sampled_from(kinds), st.sampled_from(markets))
     changes = sorted(draw(st.lists(change, max_size=5)), key=lambda drawn: drawn[0])
     result: list[Step] = []
     numbers: list[int] = []  # the new number of each of the schedule's own faults

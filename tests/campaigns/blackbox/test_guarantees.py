@@ -12,6 +12,7 @@ from campaigns.blackbox.run import (
     check_case,
     check_cases,
     idle_cases,
+    patient_cases,
 )
 from support.endings import ENDINGS
 from support.repetition import repeated
@@ -120,6 +121,12 @@ def test_guarantees_hold_with_funds_and_hours():
     counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
     effects = "trades", "insufficient-funds", "market-closed", "changes of hours", "closes"
     assert all(counts[effect] for effect in effects), counts
+
+
+@pytest.mark.long
+def test_guarantees_hold_in_a_patient_market():
+    counts = check_cases(patient_cases(), draws=6, draw_seed=1, shrinks=False)
+    assert counts["patient trades"] and counts["market-closed"] and counts["closes"], counts
 
 
 @pytest.mark.long

@@ -130,7 +130,8 @@ class Trader:
 
     async def _submit_without_id(self) -> None:
         tag = FAR_FUTURE + timedelta(milliseconds=len(self._history.intents))
-        await self._submit(self._new_intent(self._limit_order(expires=tag), has_id=False))
+        if (order := self._limit_order(expires=tag)).expires:
+            await self._submit(self._new_intent(order, has_id=False))
 
     async def _amend(self) -> None:
         if orders := self._peer.orders():
@@ -281,6 +282,8 @@ class Trader:
     def _limit_order(self, **options) -> gb.LimitOrder:
         market, side = self._market(), random.choice(("buy", "sell"))
         price, quantity = _price(market), _quantity(market)
+        if market.patient:
+            options.pop("expires", None)
         return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **options)
 
 

@@ -99,6 +99,8 @@ class World(Brief):
     """For how long after her restart from it all seals are lost, so that only claims warn her."""
     rounds: int = 0
     """How many rounds with fresh funds the witnesses play, in the step "change"."""
+    has_week: bool = False
+    """Whether the witnesses then run a patient market, if the network has level 2."""
     heavy_author: int | None = None
     """The honest peer that writes much for some seconds, at the beginning of that step."""
     liar_floods: bool = False

@@ -53,6 +53,8 @@ SAMPLE = {
     "slow host": Case(11, World("member", has_guests=True, host_clock_s=-20), acts=(Mistime(),)),
     "rounds": Case(8, World(rounds=1), (Rule("Commands.placements.*.price", "-1"),)),
     "rounds with guests": Case(9, World("member", has_guests=True, rounds=2)),
+    "week": Case(17, World(has_week=True)),
+    "week with guests": Case(18, World("member", has_guests=True, has_week=True)),
     "fresh links": Case(
         4,
         World("member", restarted=1, store="lost"),

@@ -173,6 +173,8 @@ def _geneses() -> Iterator[bytes]:
     yield gb.Genesis(
         "caps", [CAPPED, gb.Market("X", max_open_orders=2**32 - 1)], [OWNER], witnesses=[OWNER]
     ).encode()
+    patient = [replace(CAPPED, patient=True), gb.Market("X", patient=True)]
+    yield gb.Genesis("patient", patient, [OWNER], witnesses=[OWNER]).encode()
 
 
 def _statements() -> Iterator[bytes]:

@@ -35,6 +35,12 @@ def test_ledger_and_positions_agree_with_a_replay_of_the_logs() -> None:
 
 
 @pytest.mark.long
+def test_patient_markets_agree_with_a_replay_of_the_logs() -> None:
+    tallies = map(play_ledger_scenario, range(2, 60, 3))
+    assert any(tally["patient trades"] and tally["patient halts"] for tally in tallies)
+
+
+@pytest.mark.long
 @pytest.mark.soak
 def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None:
     tally: Counter[str] = Counter()

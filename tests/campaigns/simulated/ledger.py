@@ -1,7 +1,8 @@
 """Fault schedules for market changes and the ledger, checked against an independent replay.
 
 Witnesses list and revise markets while members change, peers fail or stay offline past pruning, and
-some are Byzantine. Half of the networks begin without the upgrade seal.
+some are Byzantine. Half of the networks begin without the upgrade seal. A third also list, revise
+and halt patient markets.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from support.late_activation import RollingUpgrade
 from support.levels import approving_at_level_0
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
 from gossipbook.sim.adversaries import (
     Adversary,
     Equivocator,
@@ -47,7 +49,7 @@ also lack a block.
 
 def play_ledger_scenario(seed: int) -> Counter[str]:
     """Run one schedule, and return event counts. Raise AssertionError if an invariant fails."""
-    scenario = LedgerScenario(seed)
+    scenario = PatientScenario(seed) if seed % 3 == 2 else LedgerScenario(seed)
     with patch("gossipbook.ledger.builder.MAX_ROWS", scenario.random.choice([2, 512])):
         scenario.run_steps(*STEPS)
         scenario.end()
@@ -182,8 +184,7 @@ class LedgerScenario(ChangingScenario):
 
     def _order(self, peer: SimulatedPeer) -> gb.Command:
         """Return a random command in the finest units that the peer has seen listed."""
-        random, markets = self.random, peer.genesis.markets
-        market = random.choice([markets[0], random.choice(markets)])
+        random, market = self.random, self._market_of(peer)
         price = random.between(99, 101) + random.below(2) * market.tick_size
         quantity = random.between(1, 5) + random.below(2) * market.lot_size
         side, roll = random.choice(["buy", "sell"]), random.below(100)
@@ -198,7 +199,13 @@ class LedgerScenario(ChangingScenario):
         if roll == 99 and random.below(3) == 0:  # it blocks finer ticks while it rests
             side, price = "sell", market.ticks_to_price(LARGEST // 3)
         terms: Any = random.choice(_TERMS)
+        if market.patient and "expires" in terms:
+            terms = {}
         return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **terms)
+
+    def _market_of(self, peer: SimulatedPeer) -> gb.Market:
+        markets = peer.genesis.markets
+        return self.random.choice([markets[0], self.random.choice(markets)])
 
     # ---------------------------------------------------------------- listings
 
@@ -325,6 +332,42 @@ class LedgerScenario(ChangingScenario):
         for adversary in self.adversaries:
             acts = getattr(adversary, "lies", adversary.acts)
             tally[f"acts of {type(adversary).__name__}"] += acts
+
+
+class PatientScenario(LedgerScenario):
+    """Half of the listings and orders concern patient markets, once the network has level 2."""
+
+    def __init__(self, seed: int) -> None:
+        self.week_count = 0
+        super().__init__(seed)
+
+    def step(self) -> None:
+        cluster = self.cluster
+        is_ready = not cluster.outdated and any(peer.protocol_level == 2 for peer in self._up())
+        if is_ready and (not self.week_count or self.random.below(4) == 0):
+            self.wanted.setdefault(self._patient_listing(), set())
+            self._approve_listings(probability=65_536)
+        super().step()
+
+    def _patient_listing(self) -> gb.Market:
+        """Return a new patient market, or the halt or another close of one, which may be halted."""
+        random, genesis = self.random, self.cluster.genesis
+        weeks = [market.symbol for market in genesis.markets if market.patient]
+        closes = time_at(self._up()[0].running.local_ms + random.between(500, 5_000))
+        if weeks and random.below(4):
+            return gb.Market(random.choice(weeks), closes=random.choice([closes, gb.HALTED]))
+        self.week_count += 1
+        return gb.Market(f"WEEK{self.week_count}", closes=closes, patient=True)
+
+    def _market_of(self, peer: SimulatedPeer) -> gb.Market:
+        weeks = [market for market in peer.genesis.markets if market.patient]
+        return weeks[-1] if weeks and self.random.below(2) else super()._market_of(peer)
+
+    def _count(self, replay: Replay) -> None:
+        super()._count(replay)
+        weeks = [naive for naive in replay.values() if naive.market.patient]
+        self.tally["patient trades"] += sum(naive.trades for naive in weeks)
+        self.tally["patient halts"] += sum(naive.market.closes == gb.HALTED for naive in weeks)
 
 
 _TERMS = (

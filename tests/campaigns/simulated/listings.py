@@ -1,11 +1,12 @@
 """Random scenarios in which witnesses list markets under crashes and partitions, and the network is
-then continued from a new genesis, as in disaster recovery.
+then continued from a new genesis, as in disaster recovery. A third of them have patient markets.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
+from datetime import timedelta
 from decimal import Decimal
 
 from campaigns.simulated.witnesses import FaultScenario
@@ -13,7 +14,9 @@ from oracles.judge import judge
 from support.geneses import with_witness_terms
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
 from gossipbook.sim import Cluster, SimulatedPeer
+from gossipbook.testing import peer_key
 
 STEPS = 10, 30
 PENDING = gb.Market("PENDING")
@@ -23,7 +26,7 @@ def play_listing_scenario(seed: int) -> Counter[str]:
     """Run one scenario, and return event counts. Before and after the continuation, check that each
     acknowledged order rests once, with its id and terms, and that each trade is in the ledger.
     """
-    scenario = ListingScenario(seed)
+    scenario = PatientScenario(seed) if seed % 3 == 2 else ListingScenario(seed)
     scenario.run_steps(*STEPS)
     scenario.recover()
     scenario.check()
@@ -35,14 +38,14 @@ def play_listing_scenario(seed: int) -> Counter[str]:
 class ListingScenario(FaultScenario):
     """A cluster with random listings and faults. Its last peer is never a witness."""
 
+    GENESIS = gb.Genesis("listing", [gb.Market("ONE")])
+
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
         random = self.random
         witnesses = random.choice([1, 3, 4, 4])
         link = gb.sim.Link(latency=(0.005, 0.05), loss=random.choice([0, 0, 0.1, 0.3]))
-        genesis = with_witness_terms(
-            gb.Genesis("listing", [gb.Market("ONE")]), checkpoint_every=random.choice([5, 500])
-        )
+        genesis = with_witness_terms(self.GENESIS, checkpoint_every=random.choice([5, 500]))
         self.cluster = Cluster(
             genesis, peers=witnesses + 1, seed=seed, witnesses=witnesses, link=link
         )
@@ -76,7 +79,7 @@ class ListingScenario(FaultScenario):
 
     def _finer(self) -> gb.Market:
         market = self.cluster.genesis.market("ONE")
-        return gb.Market("ONE", market.tick_size / 2, market.lot_size / 2)
+        return gb.Market("ONE", market.tick_size / 2, market.lot_size / 2, patient=market.patient)
 
     def _approve(self) -> bool:
         """Have each running witness approve the pending listing once. Return whether it took
@@ -161,3 +164,44 @@ class ListingScenario(FaultScenario):
             assert {trade.taker: trade.quantity for trade in ledger} == self.traded, peer
             assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
         judge(cluster)
+
+
+class PatientScenario(ListingScenario):
+    """ONE is patient, and so is WEEK, which closes during the faults and is halted after them. An
+    order in WEEK must count if and only if it was signed before the close.
+    """
+
+    GENESIS = gb.Genesis("listing", [gb.Market("ONE", patient=True)], witnesses=[peer_key(0)])
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        now = time_at(self.cluster.peers[0].running.local_ms)
+        self.closes = now + timedelta(seconds=self.random.between(2, 10))
+        self.in_time: set[gb.OrderId] = set()  # the takers
+        self._list(gb.Market("WEEK", closes=self.closes, patient=True))
+
+    def _list(self, market: gb.Market) -> None:
+        self.wanted, peers = market, self.cluster.peers
+        self._wait(self._approve, f"{market} is not listed")
+        self._wait(lambda: all(market in peer.genesis.markets for peer in peers), "a peer lacks it")
+
+    def _place(self, peer: SimulatedPeer) -> None:
+        super()._place(peer)
+        orders = [gb.LimitOrder("WEEK", side, price=7, quantity=1) for side in ("buy", "sell")]
+        with suppress(gb.OwnHeadUnconfirmed):
+            _, taker = self.cluster.submit(peer.index, orders)
+            log = peer.replica.logs[peer.peer_id]
+            if time_at(log.begin_at(log.length).hlc >> 16) < self.closes:
+                self.in_time.add(taker.order_id)
+            self.tally["patient orders"] += 1
+
+    def continue_network(self) -> None:
+        self._list(gb.Market("WEEK", closes=gb.HALTED, patient=True))
+        self.closes = gb.HALTED
+        super().continue_network()
+
+    def check(self) -> None:
+        super().check()
+        for peer in self.cluster.peers:
+            assert {trade.taker for trade in peer.ledger("WEEK")} == self.in_time, peer
+        self.tally["patient trades"] = len(self.in_time)

@@ -12,8 +12,9 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.book.snapshot import decode_market
 from gossipbook.encoding import encode
-from gossipbook.genesis import Funds, Market
+from gossipbook.genesis import HALTED, Funds, Genesis, Market
 from gossipbook.identity import Keypair
+from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.revisions.revising import revised
 
@@ -61,3 +62,14 @@ def test_rejections_for_hours_and_funds_have_the_documented_codes() -> None:
             (ALICE, seq, 0), Placement(0, SELL, price=100, quantity=6, order_type=GTC), time_ms
         )
     assert engine.outcome_codes() == bytes([24, 25])
+
+
+def test_patient_market_and_its_halt_round_trip() -> None:
+    market = Market("AAA", closes=MARKET.closes, patient=True)
+    data = BLOCKS["patient-market"]
+    assert data == cbor2.dumps([b"AAA", b"1", b"1", 0, 0, CLOSES_MS, b"", 0, 1])
+    assert encode(market.fields()) == data and Market.read_strictly(cbor2.loads(data)) == market
+    halted = Market("AAA", closes=HALTED, patient=True)
+    genesis = Genesis("test", [market], witnesses=[ALICE])
+    assert BLOCKS["patient-halt"] == cbor2.dumps([4, [b"AAA", b"1", b"1", 0, 0, 1, b"", 0, 1], 1])
+    assert encode_listing(halted, genesis) == BLOCKS["patient-halt"]

@@ -40,8 +40,8 @@ def test_entries_give_the_published_outcomes_trades_and_roots(case: dict[str, An
         assert entry["commands"] == (commands if entry["kind"] == KIND_COMMANDS else [])
 
 
-@each_case([case for case in MATCHING["cases"] if case["revisions"]])
-def test_reference_model_confirms_a_case_that_the_second_peer_skips(case: dict[str, Any]) -> None:
+@each_case([case for case in MATCHING["cases"] if case["revisions"] or "patient" in case["name"]])
+def test_reference_model_confirms_a_case_with_a_witness(case: dict[str, Any]) -> None:
     replica = replayed(case)
     seals = [seal for seal, _ in replica.seals]
     models = naive_replay(replica.genesis, replica.merged_entries(), until_ms=LATER_MS, seals=seals)

@@ -7,6 +7,7 @@ const [CANCELS_RESTING, CANCELS_INCOMING] = [1n, 2n]; // the bits of a self-trad
 const [ACCEPTED, CANCELLED, KEPT, REQUEUED, REDUCED_TO_ZERO] = [0, 1, 2, 3, 4];
 const [UNFILLABLE, WOULD_TRADE, NOT_EARLIER, WAS_FILLED, WAS_CANCELLED] = [16, 17, 18, 19, 20];
 const [UNKNOWN, EXPIRED, CLOSED, NO_FUNDS, TOO_MANY, REPEATED] = [21, 22, 24, 25, 26, 27];
+const HALTED = 1n;
 const SUM_WIDTHS = [8, 8, 8, 16, 32, 16];
 
 const crosses = (taker, maker) =>
@@ -25,8 +26,9 @@ class Market {
   cancelledLots = 0n;
   nextTicket = 0;
 
-  constructor([symbol, , , policy, opens, closes, funds = EMPTY, cap]) {
+  constructor([symbol, , , policy, opens, closes, funds = EMPTY, cap, patient]) {
     Object.assign(this, { symbol, policy, opens, closes, cap, hasFunds: funds.length > 0 });
+    this.awaitsHalt = patient === 1n && closes !== HALTED;
     this.funds = new Map(
       split(funds, 48).map((row) => [
         hex(row.subarray(0, 32)),
@@ -44,8 +46,10 @@ class Market {
 
   decide(command, time) {
     if (command.type !== CANCEL && command.call.clientId && this.isRepeat(command)) return REPEATED;
-    const isClosed = time < this.opens || (this.closes && time >= this.closes);
-    if (isClosed && command.type !== CANCEL) return CLOSED;
+    const isAfterClose = this.closes && time >= this.closes;
+    if (isAfterClose && this.awaitsHalt) return CLOSED;
+    if ((time < this.opens || isAfterClose) && command.type !== CANCEL) return CLOSED;
+    if (this.awaitsHalt && command.expires) return EXPIRED;
     return command.type < CANCEL ? this.place({ ...command }, time) : this.change(command, time);
   }
 
@@ -75,7 +79,9 @@ class Market {
     if (order.expires <= time) return EXPIRED;
     if (order.tif === POST && this.makers(order).length) return WOULD_TRADE;
     if (order.tif === FOK && this.fillable(order) < order.lots) return UNFILLABLE;
-    if (this.closes) order.expires = min(order.expires ?? this.closes, this.closes);
+    if (this.closes && !this.awaitsHalt) {
+      order.expires = min(order.expires ?? this.closes, this.closes);
+    }
     this.orders.set(order.id, order);
     this.match(order);
     if (order.lots && canRest) this.rest(order);

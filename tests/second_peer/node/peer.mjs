@@ -16,9 +16,10 @@ export function readNetworkFile(text) {
   return readGenesis(Buffer.from(text.match(/^genesis\n([^ ]*)\nend /m)[1], "base64"));
 }
 
-export function readGenesis(encoded) {
+export function readGenesis(encoded, { onlyMatches = false } = {}) {
   const [rules, , start, markets, members, witnesses, , , continues] = decode(encoded);
-  need(rules === 3n && witnesses.length === 0 && !continues, "an unsupported network");
+  const needsSeals = witnesses.length > 0 && !onlyMatches;
+  need(rules === 3n && !needsSeals && !continues, "an unsupported network");
   return { id: H("network", encoded), start, markets, members };
 }
 

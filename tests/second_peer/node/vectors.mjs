@@ -18,8 +18,8 @@ function check(name, actual, expected) {
 const matching = read("matching");
 const names = Object.fromEntries(Object.entries(matching.keys).map(([name, key]) => [key, name]));
 for (const vector of matching.cases) {
-  if (vector.revisions.length) continue; // they need witnesses
-  const logs = new Logs(readGenesis(unhex(vector.genesis)));
+  if (vector.revisions.length) continue; // they need seals
+  const logs = new Logs(readGenesis(unhex(vector.genesis), { onlyMatches: true }));
   for (const { author, tag, seq, hlc, kind, payload } of vector.entries) {
     logs.append({
       author: logId(unhex(matching.keys[author]), tag),
