@@ -115,10 +115,10 @@ class LateOrders(Component):
         return link.has_sent_frontier and (is_held or self._replica.is_closed(author))
 
     def _length(self, author: LogId) -> int:
-        log = self._replica.logs.get(author)
-        return 0 if log is None else log.length
+        """Return how much of a log an approval would depend on. That omits held-back entries."""
+        return self._replica.delivery.applied_length(author)
 
     def _latest_ms(self, key: PeerId) -> int:
         """Return the time of a key's latest entry, even if that is pruned; negative for none."""
         log = self._replica.logs.get(key)
-        return -1 if log is None else hlc_milliseconds(log.begin_at(log.length).hlc)
+        return -1 if log is None else hlc_milliseconds(log.begin_at(self._length(key)).hlc)

@@ -316,3 +316,34 @@ def test_file_that_would_be_too_long_to_load_is_not_written(
     with pytest.raises(UsageError, match=r"at most 1,000 are read; save `genesis\.origin`"):
         genesis.save(tmp_path / "file")
     genesis.origin.save(tmp_path / "file")
+
+
+@pytest.mark.parametrize("patient", [1, 0, "yes"])
+def test_patient_takes_only_a_bool(patient: Any) -> None:
+    with pytest.raises(InvalidGenesis, match="give True or False"):
+        Market("TEA", patient=patient)
+
+
+def test_patient_market_needs_witnesses() -> None:
+    with pytest.raises(InvalidGenesis, match=r"TEA is patient.*add `witnesses`"):
+        gb.Genesis("club", [Market("TEA", patient=True)], [ALICE, BOB])
+
+
+def test_market_that_is_not_patient_keeps_its_encoding() -> None:
+    assert Market("TEA", patient=False).fields() == [b"TEA", b"1", b"1", 0]
+    assert repr(Market("TEA", patient=False)) == repr(Market("TEA"))
+
+
+@pytest.mark.parametrize("rest", [[0], [0, 0], [3, 0], [0, 2], [1 << 32, 1], [0, 1, 1]])
+def test_patience_has_only_one_encoding(rest: list[int]) -> None:
+    with pytest.raises(EncodingError):
+        Market.read_strictly([b"TEA", b"1", b"1", 0, 0, 0, b"", *rest])
+
+
+def test_network_file_keeps_patience_even_if_its_lines_are_joined(tmp_path: Path) -> None:
+    first = Market("TEA", max_open_orders=3, patient=True)
+    later = Market("JAM", funds=ROWS, tick_size="0.01", lot_size="0.5", closes=TEN, patient=True)
+    genesis = gb.Genesis("club", [first], [ALICE], witnesses=[ALICE]).with_revisions([later])
+    genesis.save(path := tmp_path / "club.network")
+    path.write_text(path.read_text().replace("\n", " "))
+    assert gb.Genesis.load(path).markets == (first, later)
