@@ -1,8 +1,8 @@
 """Fault schedules for market changes and the ledger, checked against an independent replay.
 
 Witnesses list and revise markets while members change, peers fail or stay offline past pruning, and
-some are Byzantine. Half of the networks begin without the upgrade seal. A third also list, revise
-and halt patient markets.
+some are Byzantine. A third of the networks begin without the upgrade seal. Another third list,
+revise and halt patient markets.
 """
 
 from __future__ import annotations
@@ -62,6 +62,7 @@ class LedgerScenario(ChangingScenario):
     CLUSTER = RollingUpgrade
     WITNESS_COUNTS = (4,) * 18 + (5, 7)
     MAX_PEERS = 6
+    MAY_BEGIN_OUTDATED = True
     cluster: RollingUpgrade
 
     def __init__(self, seed: int) -> None:
@@ -74,7 +75,7 @@ class LedgerScenario(ChangingScenario):
             index = self.cluster.join()
             self.faulty.add(index)
             self._begin(RevisionGuesser(self.cluster, index), FalseBlocks(self.cluster, index))
-        if self.random.below(2):
+        if self.MAY_BEGIN_OUTDATED and self.random.below(2):
             self.cluster.begin_outdated()
             for _ in range(self.random.between(2, 5)):
                 self._trade_burst()
@@ -337,16 +338,18 @@ class LedgerScenario(ChangingScenario):
 class PatientScenario(LedgerScenario):
     """Half of the listings and orders concern patient markets, once the network has level 2."""
 
+    MAY_BEGIN_OUTDATED = False
+
     def __init__(self, seed: int) -> None:
         self.week_count = 0
         super().__init__(seed)
 
     def step(self) -> None:
-        cluster = self.cluster
-        is_ready = not cluster.outdated and any(peer.protocol_level == 2 for peer in self._up())
+        is_ready = any(peer.protocol_level == 2 for peer in self._up())
         if is_ready and (not self.week_count or self.random.below(4) == 0):
             self.wanted.setdefault(self._patient_listing(), set())
             self._approve_listings(probability=65_536)
+            self._trade_burst()
         super().step()
 
     def _patient_listing(self) -> gb.Market:
