@@ -78,5 +78,5 @@ class Week:
 
     def _lie(self, *instructions, approval=b""):
         for liar in self._cluster.liars:
-            if liar.alive:
+            if liar.alive and liar.replica.genesis.lists(WEEK):
                 self._cluster._driver.submit(liar, instructions, approval, None, is_urgent=False)
