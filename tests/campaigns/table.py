@@ -31,6 +31,8 @@ SIMULATOR = {
     "witnesses": Campaign("simulated.witnesses:play_scenario", "Byzantine and failing witnesses"),
     "members": Campaign("simulated.witnesses:play_changing_scenario", "changing members"),
     "lost-stores": Campaign("simulated.witnesses:play_store_loss_scenario", "forgotten votes"),
+    "lost-quorums": Campaign("simulated.lost_quorums:play_seed", "all witnesses lose their stores"),
+    "skipped-seals": Campaign("simulated.skipped_seals:play_seed", "state sync during a recovery"),
     "last-words": Campaign("simulated.last_words:play_with_last_words", "continuation at any time"),
     "listings": Campaign("simulated.listings:play_listing_scenario", "listings, then continuation"),
     "ledger": Campaign("simulated.ledger:play_ledger_scenario", "market changes and the ledger"),
