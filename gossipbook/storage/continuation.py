@@ -81,7 +81,8 @@ def continue_network(
     - ``terms``: markets, members and witnesses; unchanged by default. Every existing market must be
       included, with a tick and a lot size that divide the old ones. As in a `ListMarket`, a market
       keeps the terms that you omit, such as its funds and trading hours. To remove one, approve a
-      listing that clears it in the new network.
+      listing that clears it in the new network. A market that has not closed may become
+      patient. Its orders then rest until the halt, unless they expire before the close.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
