@@ -8,7 +8,13 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from gossipbook.genesis import Market
-from gossipbook.services.json_fields import Fields, cap_fields, market_fields, market_state, pick
+from gossipbook.services.json_fields import (
+    Fields,
+    market_fields,
+    market_state,
+    optional_terms_fields,
+    pick,
+)
 
 
 class MarketSummaries:
@@ -39,9 +45,9 @@ class MarketSummaries:
 
 
 def status_fields(market: Market, now: datetime) -> Fields:
-    """Return a market's state, hours and cap, and whether it has funds."""
+    """Return a market's state and terms. Of its funds, say only whether it has any."""
     status = {"state": market_state(market, now), "has_funds": market.funds is not None}
-    return status | pick(market, "opens", "closes") | cap_fields(market)
+    return status | pick(market, "opens", "closes") | optional_terms_fields(market)
 
 
 def _summary(market: Market, now: datetime) -> Fields:

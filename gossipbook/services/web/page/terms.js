@@ -32,7 +32,14 @@ function sizesOf(market) {
   return cap ? `${sizes} · open orders up to ${grouped(String(cap))}` : sizes;
 }
 
-function hoursOf({ state, opens, closes }) {
+function hoursOf(market) {
+  const hours = tradingHoursOf(market);
+  if (!market.patient) return hours;
+  if (market.state === "halted") return "Halted for good";
+  return `${hours || "Open"} · patient: orders that arrive late count until the halt`;
+}
+
+function tradingHoursOf({ state, opens, closes }) {
   const until = closes ? ` until ${moment(closes)}` : "";
   if (state === "halted") return "Halted";
   if (state === "closed") return `Closed since ${moment(closes)}`;

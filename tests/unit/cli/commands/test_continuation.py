@@ -100,6 +100,18 @@ def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> N
     assert (again.exit_code, again.stdout) == (0, made.stdout)
 
 
+def test_equal_peers_get_a_host_and_a_patient_market_from_toml(folder: Path) -> None:
+    host = KEYS[0].peer_id
+    LogFile(Path("equal.db"), CLUB.changed(witnesses=[]), host).close()
+    market = '[[markets]]\nsymbol = "TEA"\npatient = true'
+    Path("terms.toml").write_text(f'name = "club"\nwitnesses = ["{host.hex()}"]\n{market}')
+    made = run("continue", "equal.db", "terms.toml")
+    assert "TEA changes patient: no -> yes" in made.stderr
+    assert gb.Genesis.load("terms.network").markets == (gb.Market("TEA", patient=True),)
+    again = run("continue", "equal.db", "terms.toml")
+    assert (again.exit_code, again.stdout) == (0, made.stdout)
+
+
 @pytest.mark.long
 @virtual_time
 async def test_continuation_carries_names_and_successions(folder: Path) -> None:

@@ -54,9 +54,21 @@ def test_alone_is_refused_with_a_store_from_a_backup(ann):
     assert "could fork your log" in error_of("start --as ann --listen 127.0.0.1:0 --alone")
 
 
-@pytest.mark.parametrize("terms", ["--market TEA", "--funds 10 5000"])
+@pytest.mark.parametrize("terms", ["--market TEA", "--funds 10 5000", "--patient"])
 def test_other_terms_are_not_silently_ignored_on_resuming(ann, terms):
     assert "holds the market HONEY" in error_of(f"start --as ann {terms}")
+
+
+def test_patient_market_is_started_and_resumed_with_or_without_the_option(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    markets = []
+    monkeypatch.setattr(
+        "gossipbook.cli.commands.start.run_member",
+        lambda member, *_, **__: markets.append(member.genesis.markets[0]),
+    )
+    for option in ("--patient", "--patient", ""):
+        error_of(f"start --as ann --listen 127.0.0.1:0 {option}", status=0)
+    assert [market.patient for market in markets] == [True] * 3
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def test_funds_and_hours_in_the_example_toml_work_once_uncommented(tmp_path: Pat
     path.write_text(re.sub(r"(?m)^# (?=\S+ = |\[members]$)", "", EXAMPLE.read_text()))
     market = read_toml(str(path)).market("ETH-USD")
     assert [*market.funds.values()] == [gb.Funds(5, 500), gb.Funds("20.5", 0)]
-    assert market.opens == datetime(2030, 1, 31, 8, tzinfo=UTC)
+    assert market.opens == datetime(2030, 1, 31, 8, tzinfo=UTC) and market.patient
 
 
 @pytest.mark.parametrize(
@@ -94,6 +94,8 @@ def test_funds_and_hours_in_the_example_toml_work_once_uncommented(tmp_path: Pat
         ("closes = 1969-01-01T00:00:00Z", "is out of range"),
         ("opens = 2130-01-31T09:00:00Z\ncloses = 2130-01-31T08:00:00Z", "is not after opens"),
         ("close = 2130-01-31T09:00:00Z", "did you mean closes?"),
+        ('patient = "yes"', "patient='yes' for R1 is not allowed"),
+        ("patient = true", "R1 is patient, so only witnesses can end it"),
     ],
 )
 def test_invalid_terms_are_refused_with_remedy(tmp_path: Path, terms: str, message: str) -> None:

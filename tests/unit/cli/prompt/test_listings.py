@@ -210,3 +210,41 @@ async def test_full_table_of_funds_is_refused_with_advice_for_the_prompt(monkeyp
         with pytest.raises(gb.UsageError, match="no more fit; use `clear funds`"):
             await alice.do("list TEA member alice cash 5")
         assert (await alice.do("list TEA cash 5")).fields["done"]
+
+
+# ------------------------------------------------------------------ patient markets
+
+
+@pytest.mark.long
+async def test_patient_market_is_shown_keeps_its_term_and_needs_force_for_an_early_halt() -> None:
+    async with desk(ALICE, ALICE_DECIDES) as alice:
+        assert await alice.output("list W1 patient cash 5 quantity 1") == [
+            "approved, and done: W1 is traded",
+            "  patient: no -> yes",
+            "  funds of each: no limit -> quantity 1, cash 5",
+        ]
+        await alice.do("list W1 closes 2130-01-31 09:00Z patient")
+        await alice.do("list W1 cash 9")
+        terms = await alice.do("terms W1")
+        assert terms.fields["patient"] is True
+        assert terms.lines[-1].text.endswith("orders that arrive late count, until it is halted")
+        assert "patient" not in (await alice.do("terms BTC-USD")).fields
+        with pytest.raises(gb.UsageError, match="W1 is patient"):
+            await alice.do("buy 1 5 in W1 for 10m")
+        with pytest.raises(gb.UsageError, match="force"):
+            await alice.do("halt W1")
+        assert (await alice.output("halt W1 force"))[0] == "approved, and done: W1 is halted"
+        assert (await alice.output("terms W1"))[-1].endswith("so its halt is for good")
+        with pytest.raises(gb.UsageError, match="halt is for good"):
+            await alice.do("reopen W1")
+        with pytest.raises(gb.UsageError, match="cannot gain or lose"):
+            await alice.do("list BTC-USD patient")
+
+
+@pytest.mark.long
+async def test_witnesses_list_a_patient_market_by_the_printed_command() -> None:
+    async with linked(ALICE, BOB, CAROL) as (alice, *others):
+        command = (await alice.do("list W1 patient")).fields["change"]
+        await trio.sleep(1)
+        assert [(await other.do(command)).fields["done"] for other in others] == [False, True]
+        assert others[-1].peer.genesis.market("W1").patient

@@ -258,6 +258,24 @@ def test_order_form_on_a_phone_stays_where_it_is_as_the_book_fills_and_empties(
         assert price.bounding_box() == box
 
 
+def test_page_shows_that_a_market_is_patient(browser: Browser) -> None:
+    own = keypair(1).peer_id
+    genesis = gb.Genesis("club", [gb.Market("W1", patient=True)], [own], witnesses=[own])
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(gb.open_peer(genesis, keypair(1))) as peer,
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+        pages(browser, link) as (page,),
+    ):
+        hours = page.locator("#hours")
+        expect(hours).to_have_text("Open · patient: orders that arrive late count until the halt")
+        place(page, "buy", "2", "100")
+        expect(page.locator("#answer")).to_have_text("#1 buy 2 at 100: open")
+        halt = gb.ListMarket(gb.Market("W1", closes=gb.HALTED))
+        portal.call(partial(peer.approve, halt, force=True))
+        expect(hours).to_have_text("Halted for good")
+
+
 def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(
     browser: Browser,
 ) -> None:

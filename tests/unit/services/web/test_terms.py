@@ -107,6 +107,19 @@ async def test_api_returns_market_terms_and_each_members_available_funds() -> No
 
 @pytest.mark.long
 @real_time
+async def test_api_shows_that_a_market_is_patient_and_refuses_an_expiry() -> None:
+    genesis = network_of(gb.Market("TEA", patient=True))
+    async with gb.open_peer(genesis, KEYS[1], alone=True) as bob, client_of(bob) as client:
+        tea, jam = (await get(client, "/api/peer"))["markets"]
+        assert tea["patient"] is True and "patient" not in jam
+        assert (await get(client, "/api/market?market=TEA"))["patient"] is True
+        refused = await client.post("/api/orders", json=ORDER | {"expires_s": 60})
+        assert refused.status_code == 400 and "TEA is patient" in refused.text
+        assert (await client.post("/api/orders", json=ORDER)).json()["state"] == "open"
+
+
+@pytest.mark.long
+@real_time
 async def test_rejections_cite_insufficient_funds_or_a_closed_market() -> None:
     async with gb.open_peer(network_of(FUNDED), KEYS[0]) as alice, client_of(alice) as client:
 
