@@ -123,6 +123,14 @@ the treasurer comes online
   sam: mugs -2 \(0 left\), cash \+15 \(15 left\), profit 7
   sid: mugs -1 \(1 left\), cash \+7 \(7 left\), profit 1
 ?){2}""",
+    "club_season.py": r"""
+(W0[123]: 12 of 12 orders count, \d+ lots traded\n){3}  mia joins
+(W0[45]: 13 of 13 orders count, \d+ lots traded\n){2}  bob has quantity 10, cash 1500 for W06
+(W0[67]: 13 of 13 orders count, \d+ lots traded\n){2}  ned joins
+(W0[89]: 14 of 14 orders count, \d+ lots traded\n){2}  kim is removed
+(W1[012]: 13 of 13 orders count, [1-9]\d* lots traded\n){3}155 of 155 orders have counted \(100%\)
+all 13 members hold the 12 results as they were announced
+""",
     "three_processes.py": r"""
 alice sees (\d+) trades, (\d+) orders, ([0-9a-f]{16})
 bob   sees \1 trades, \2 orders, \3
@@ -206,6 +214,29 @@ def test_property_test_catches_bot_that_ignores_open_orders(monkeypatch) -> None
     monkeypatch.setattr(own_invariant, "open_lots", lambda peer: 0)
     with pytest.raises(AssertionError, match="the bot spent"):
         own_invariant.test_bot_keeps_its_budget()
+
+
+# ---------------------------------------------------------------- the club's season
+
+
+@pytest.mark.long
+def test_orders_of_absent_members_change_no_announced_result(tmp_path, monkeypatch, capsys) -> None:
+    season = load("club_season")
+    monkeypatch.chdir(tmp_path)
+    season.GUESTS, season.WEEKS = season.GUESTS[:4], 3
+    trio.run(season.main, 0.5, clock=MockClock(autojump_threshold=0.002))
+    *_, share, verdict = capsys.readouterr().out.splitlines()
+    assert 3 <= int(share.partition(" of 15 orders")[0]) < 15
+    assert verdict == "all 6 members hold the 3 results as they were announced"
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_share_of_orders_that_count_with_absences_is_as_the_readme_says(tmp_path: Path) -> None:
+    done = run_python(ROOT / "examples/club_season.py", "--attendance", "0.8", cwd=tmp_path)
+    assert done.returncode == 0, done.stderr
+    (share,) = re.findall(r"(\d+ of \d+ orders) have counted", done.stdout)
+    assert share in (ROOT / "examples/README.md").read_text()
 
 
 # ---------------------------------------------------------------- the notebook

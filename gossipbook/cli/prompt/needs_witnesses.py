@@ -6,24 +6,19 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.network_options import DEFAULT_NAME, as_options
-from gossipbook.needs_witnesses import no_finality
+from gossipbook.needs_witnesses import GET_A_HOST, no_finality
 from gossipbook.peer import inspection
 from gossipbook.peer.invitation import address_for_guests
 from gossipbook.transport.address import is_loopback, parse
-
-_CONTINUE = (
-    "`gossipbook continue` moves the books into a new network that has witnesses, and can change "
-    "members and markets"
-)
 
 REFUSED_COMMANDS = {
     "ledger": "no trade is final; `trades` lists the tentative ones, and `fills` your own",
     **dict.fromkeys(
         ("invite", "revoke", "admit", "remove", "replace-key", "demote"),
-        f"nobody can approve a change of members; {_CONTINUE}",
+        f"nobody can approve a change of members; {GET_A_HOST}",
     ),
-    **dict.fromkeys(("list", "halt", "reopen"), f"its markets are fixed; {_CONTINUE}"),
-    "withdraw": f"no approval is pending; {_CONTINUE}",
+    **dict.fromkeys(("list", "halt", "reopen"), f"its markets are fixed; {GET_A_HOST}"),
+    "withdraw": f"no approval is pending; {GET_A_HOST}",
 }
 """By command: what the lack of witnesses means for it, and the remedy."""
 
