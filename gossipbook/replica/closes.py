@@ -104,3 +104,11 @@ class CloseWatch:
         may_be_overtime = is_later and self._opens_ms < self._closes_ms
         passed_ms = moved_ms - MAX_BACKDATING_MS if may_be_overtime else moved_ms
         return 0 < self._closes_ms <= passed_ms
+
+
+def halted_orders_expire_ms(replica: Replica) -> int | None:
+    """Return the latest time at which a closed market awaits an expiry that is not final yet."""
+    final_ms = replica.sealed.not_before_ms
+    closed = [market for market in replica.genesis.markets if 0 < market._deadline_ms <= final_ms]
+    expiries = [replica.market(market.symbol).engine.next_expiry(final_ms) for market in closed]
+    return max(filter(None, expiries), default=None)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from gossipbook.genesis import HALTED
 from gossipbook.log.clock import hlc_milliseconds
-from gossipbook.log.seal import ACCEPT
+from gossipbook.log.seal import ACCEPT, MAX_BACKDATING_MS, Seal
 from gossipbook.log_ids import numbered
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.stored import Write
@@ -31,8 +32,23 @@ class Waking:
                 self.dates_ms[f"entry {number}"] = hlc_milliseconds(entry.hlc)
         voting = protocol.consensus.voting
         for seal in write.seals:
-            if seal.number == voting.number and seal.id not in self.older_seals:
+            is_new = seal.number == voting.number and seal.id not in self.older_seals
+            if is_new and not _keeps_time(seal, protocol):
                 for vote in write.votes:
                     is_own = (vote.witness, vote.value) == (protocol.own_id, seal.id)
                     if is_own and vote.kind == ACCEPT and voting.leader(vote.view) == vote.witness:
                         self.dates_ms[f"seal {seal.number} in view {vote.view}"] = seal.time_ms
+
+
+def _keeps_time(seal: Seal, protocol: GossipProtocol) -> bool:
+    """Return whether a seal has a time that a sole witness may give it after an absence: that of
+    the previous seal, that which ends the orders of a halt, or any if there is no previous seal.
+    """
+    replica = protocol.replica
+    if not protocol.sole_witness.is_this_peer:
+        return False
+    if replica.sealed.number == replica.genesis.first_seal:
+        return True
+    has_halt = any(market.closes == HALTED for market in replica.genesis.markets)
+    step_ms = seal.time_ms - replica.sealed.time_ms
+    return step_ms == 0 or (has_halt and step_ms == MAX_BACKDATING_MS)
