@@ -4,7 +4,7 @@ Members keep trading while their sole witness is away, and agree on one book. It
 those trades in three ways, and each has a rule::
 
     it seals each log as it arrives       it *waits* until its new links have delivered
-    a seal's time expires their orders    seals keep the previous time, up to a backlog's
+    a seal's time expires their orders    seals keep the previous time until it is back
     its own orders go before theirs       without a member, it *withholds* them
 
 The last rule applies only while a patient market is open, and an approval overrides it. The rules
@@ -32,6 +32,7 @@ from enum import Enum, auto
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.sole_witness import CLAIM_PAUSE_US
+from gossipbook.genesis import HALTED, Genesis, ms_at
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_APPROVAL
@@ -45,6 +46,9 @@ from gossipbook.sync.freshness import BEFORE_START_US, Freshness
 
 OLD_MS = MAX_BACKDATING_MS // 2
 """An older entry belongs to a backlog. A younger one is sealed before a seal could redate it."""
+
+EARLIEST_MS = ms_at(HALTED) + MAX_BACKDATING_MS
+"""A first seal with an earlier time would not make a halt final."""
 
 LONG_PAUSE_US = 10_000_000
 """A longer pause is an absence, as is a sleep on Windows. A shorter one is a busy program, whose
@@ -78,18 +82,18 @@ class Absence(Component):
         peering: Peering,
         fetching: Fetching,
         freshness: Callable[[], Freshness],
-        signs_at_once: bool,
+        is_founding: bool,
     ) -> None:
         super().__init__(context)
         self._peering = peering
         self._fetching = fetching
         self._freshness = freshness
-        is_founding = signs_at_once and not self._has_sealed
         self._presence = Presence.PRESENT if is_founding else Presence.AWAY
         self._resumed_us = BEFORE_START_US  # the end of the latest sleep or pause
         self._deadlines_us: dict[Link, int] = {}  # of the links that have yet to deliver
         self._is_heard = PerLink(lambda _: False)  # no longer awaited, since the latest absence
         self._parted_ms = 0  # when the link of a heard member last closed
+        self._patience: tuple[Genesis, bool] | None = None
         self._searched_length = 0  # of our log, for approvals
         self._approved_length = 0  # up to the latest approval
         self._credit_us = MAX_CREDIT_US
@@ -111,8 +115,8 @@ class Absence(Component):
         local_ms, replica = self._outbox.local_ms, self._replica
         if not self.holds_time:
             return local_ms
-        if not self._has_sealed:
-            return min(replica.oldest_unsealed_ms() or local_ms, local_ms)
+        if self._presence is Presence.BACK and not replica.sealed.time_ms:
+            return min(replica.oldest_unsealed_ms() or local_ms, local_ms)  # the first seal
         return min(self._held_ms(), local_ms)
 
     def may_reach(self, time_ms: int) -> bool:
@@ -120,7 +124,7 @@ class Absence(Component):
         return not self.holds_time or time_ms <= self._held_ms()
 
     def _held_ms(self) -> int:
-        time_ms = self._replica.sealed.time_ms
+        time_ms = self._replica.sealed.time_ms or max(self._replica.genesis.start_ms, EARLIEST_MS)
         if halted_orders_expire_ms(self._replica) is None:
             return time_ms
         # Bills need the end of those orders. This redates no entry beyond the previous seal.
@@ -128,10 +132,9 @@ class Absence(Component):
 
     def withheld_from_ms(self) -> int | None:
         """Return the time from which entries are withheld, or None if none are."""
-        if not self._sole_witness.is_this_peer or self._serves_members:
+        if not (self._sole_witness.is_this_peer and self._has_open_patient_market()):
             return None
-        is_patient = any(market._awaits_halt for market in self._replica.genesis.markets)
-        if not (is_patient and self._has_members) or self._has_unsealed_approval():
+        if self._serves_members or not self._has_members or self._has_unsealed_approval():
             return None
         return self._parted_ms
 
@@ -142,6 +145,12 @@ class Absence(Component):
             return False
         oldest_ms = self._replica.oldest_unsealed_ms()
         return bool(oldest_ms and oldest_ms >= from_ms)  # a fork, at 0, is never withheld
+
+    def _has_open_patient_market(self) -> bool:
+        genesis = self._replica.genesis
+        if self._patience is None or self._patience[0] is not genesis:  # each entry asks
+            self._patience = genesis, any(market._awaits_halt for market in genesis.markets)
+        return self._patience[1]
 
     def _has_unsealed_approval(self) -> bool:
         log = self._replica.logs.get(self._own_id)
@@ -223,7 +232,8 @@ class Absence(Component):
 
     def _has_reason_to_wait(self) -> bool:
         is_awaited = not all(map(self._is_late, self._deadlines_us))
-        if not (is_awaited or self._freshness().is_redialling):
+        is_redialling = self._freshness().is_redialling and not self._serves_members
+        if not (is_awaited or is_redialling):
             return False
         if not self._freshness().has_all_seals:
             return False  # it casts no vote anyway, and a recovery must not use up the credit
@@ -272,10 +282,6 @@ class Absence(Component):
         return oldest_ms is not None and oldest_ms < self._outbox.local_ms - OLD_MS
 
     # ---------------------------------------------------------------- the network
-
-    @property
-    def _has_sealed(self) -> bool:
-        return self._replica.sealed.number > self._replica.genesis.first_seal
 
     @property
     def _has_members(self) -> bool:

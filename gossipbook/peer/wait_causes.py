@@ -3,10 +3,12 @@
     who waits                            cause
     any call that needs to catch up      a download is under way
     a submission                         the peer cannot sign
+    the wait for a patient market        its halt
     any call that needs to catch up      its log is unconfirmed, it has no link, its clock is wrong,
                                          or its links do not deliver
     any call, or an unsealed command     the witnesses make no seals
     a call with a reason of its own      that reason (``Waits.explaining``)
+    any call                             the sole witness and its members have yet to meet
     a submission                         the store or the witnesses are slow
     nobody                               it has no link, and discovery may find its peers
 
@@ -20,12 +22,13 @@ import trio
 
 from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
-from gossipbook.framework.events import ClockSkew
+from gossipbook.framework.events import ClockSkew, until_host_returns
 from gossipbook.framework.interface import OTHER_RELEASE, shown
 from gossipbook.genesis.differences import spelling
 from gossipbook.overlay.dial_problems import dial_problems
 from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
+from gossipbook.peer.conditions import why_meeting_is_awaited
 from gossipbook.peer.other_releases import QUIET_S
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.waiting import NOTICE_S, Call, Cause
@@ -91,6 +94,9 @@ class WaitCauses:
             return self._cannot_sign(obstacle)._replace(call=submission)
         if wait and protocol.replica.packer is not None and protocol.replica.packer.is_replaying:
             return REPLAY._replace(call=wait)
+        own_cause = self._driver.waits.own_cause()
+        if own_cause is not None and own_cause.comes_first:
+            return own_cause
         if wait and not (protocol.caught_up or protocol.freshness.has_all_seals):
             return self._behind()._replace(call=wait)
         if protocol.consensus.is_stalled:
@@ -99,7 +105,16 @@ class WaitCauses:
             if call:
                 has_waited = wait is not None and protocol.now_us - wait.began_us >= NOTICE_S * 1e6
                 return self._stall(has_waited=has_waited)._replace(call=call)
-        return self._driver.waits.own_cause() or self._slow_submission(submission)
+        return own_cause or self._meeting(wait) or self._slow_submission(submission)
+
+    def _meeting(self, wait: Call | None) -> Cause | None:
+        """An excused wait is not logged, and concerns only a peer whose own entries wait."""
+        protocol = self._protocol
+        is_unsealed = protocol.replica.first_unsealed(protocol.own_id) is not None
+        if not (wait and is_unsealed and protocol.consensus.stalls.is_wait_excused):
+            return None
+        text = why_meeting_is_awaited(self._driver, self._peer.name_of)
+        return Cause("meeting", text, patience_s=NOTICE_S / 2, call=wait) if text else None
 
     def _lost_peers(self) -> Cause | None:
         """A peer that only reads makes no call that could wait, but needs this advice too."""
@@ -160,6 +175,10 @@ class WaitCauses:
             remedy = KEEPS_TRYING if problems else NAME_A_PEER
         if advice := lan_advice(self._driver):
             remedy += f". Or, {advice}"
+        host = protocol.sole_witness.key
+        is_unsealed = protocol.replica.first_unsealed(protocol.own_id) is not None
+        if is_unsealed and host is not None and host != protocol.own_id:
+            remedy += f". {until_host_returns(self._peer.name_of(host))}"
         text = f"this peer waits for a link: {'; '.join(parts)}. {remedy}"
         # The dialer logs only the failures of bootstrap addresses.
         is_logged = bool(protocol.address_book.bootstrap) and advice is None
@@ -180,8 +199,9 @@ class WaitCauses:
     def _absent_witnesses(self) -> list[str]:
         if not self._protocol.replica.has_witnesses:
             return []
+        role = "witness" if self._protocol.sole_witness.key is None else "host"
         return [
-            f"the witness {self._peer.name_of(witness.peer_id)} {witness.problem_in_words}"
+            f"the {role} {self._peer.name_of(witness.peer_id)} {witness.problem_in_words}"
             for witness in self._protocol.consensus.witness_monitor.diagnose().witnesses
             if witness.problem == "away"
         ]

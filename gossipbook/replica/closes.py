@@ -112,3 +112,11 @@ def halted_orders_expire_ms(replica: Replica) -> int | None:
     closed = [market for market in replica.genesis.markets if 0 < market._deadline_ms <= final_ms]
     expiries = [replica.market(market.symbol).engine.next_expiry(final_ms) for market in closed]
     return max(filter(None, expiries), default=None)
+
+
+def is_all_patient(replica: Replica) -> bool:
+    """Return whether the network has a patient market, and every other one has closed."""
+    markets, final_ms = replica.genesis.markets, replica.sealed.not_before_ms
+    others = [market for market in markets if not market.patient]
+    has_patient = len(others) < len(markets)
+    return has_patient and all(0 < market.closes_ms <= final_ms for market in others)

@@ -200,7 +200,8 @@ class _Follower:
         if self._discovery is None or trio.current_time() < self._searched_s + SEARCH_S:
             return
         self._searched_s = trio.current_time()
-        if not self._peer.peers() or self._peer.stall is not None:
+        is_waiting = self._peer.stall or self._peer.running.consensus.stalls.is_wait_excused
+        if not self._peer.peers() or is_waiting:
             await in_thread(self._discovery.search_again)
 
     async def _stop_discovery(self) -> None:

@@ -45,9 +45,10 @@ def _keeps_time(seal: Seal, protocol: GossipProtocol) -> bool:
     the previous seal, that which ends the orders of a halt, or any if there is no previous seal.
     """
     replica = protocol.replica
-    if not protocol.sole_witness.is_this_peer:
+    has_others = len(replica.sealed.members or ()) > 1 or protocol.links or protocol.address_book
+    if not (protocol.sole_witness.is_this_peer and has_others):
         return False
-    if replica.sealed.number == replica.genesis.first_seal:
+    if not replica.sealed.time_ms:
         return True
     has_halt = any(market.closes == HALTED for market in replica.genesis.markets)
     step_ms = seal.time_ms - replica.sealed.time_ms

@@ -16,10 +16,10 @@ EPOCH_S = 1_800_000_000
 class Town(AsyncExitStack):
     """Bob runs. Only the peer that ``start_ann`` opens gives notices."""
 
-    def __init__(self, witnesses, link=None):
+    def __init__(self, witnesses, link=None, **terms):
         super().__init__()
         keys = [key(number).peer_id for number in witnesses]
-        self.genesis = gb.Genesis("town", [gb.Market("TEA")], witnesses=keys)
+        self.genesis = gb.Genesis("town", [gb.Market("TEA", **terms)], witnesses=keys)
         self.network = gb.MemoryNetwork(seed=1, link=link or gb.Link(latency=0.01))
         self.stderr = io.StringIO()
 
@@ -39,8 +39,8 @@ class Town(AsyncExitStack):
 
 
 @asynccontextmanager
-async def open_town(witnesses=(), *, handlers=(), link=None):
-    async with Town(witnesses, link) as town:
+async def open_town(witnesses=(), *, handlers=(), link=None, **terms):
+    async with Town(witnesses, link, **terms) as town:
         town.enter_context(program_with(town.stderr, handlers))
         town.bob = await town.start(BOB, "bob", alone=True)
         await town.bob.submit(ORDER)

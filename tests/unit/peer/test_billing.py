@@ -119,7 +119,8 @@ async def test_bill_waits_until_the_peer_has_caught_up(caplog):
         room.network.partition(["ann"])
         bob = await room.start("bob")
         assert await waits(bob.bill("ONE"))
-        assert logged(caplog, "bill") == ["a bill of ONE is waiting: this peer has not caught up"]
+        (line,) = logged(caplog, "bill")
+        assert line.startswith("a bill of ONE is waiting: this peer has not caught up; the host")
         room.network.heal()
         assert await bob.bill("ONE") == bought(5, 100)
 

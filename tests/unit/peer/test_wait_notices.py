@@ -3,6 +3,7 @@
 import io
 import logging
 import re
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import pytest
@@ -338,3 +339,98 @@ async def test_long_download_reports_its_progress_every_ten_seconds():
         counts = [int(re.fullmatch(pattern, line)[1].replace(",", "")) for line in town.lines]
         assert 2 < len(counts) <= (trio.current_time() - began) / 10
         assert all(earlier < later for earlier, later in pairwise(counts))
+
+
+# ---------------------------------------------------------------- an absent host
+
+PAST = datetime.fromtimestamp(EPOCH_S + 5, UTC)
+
+
+async def member_without_host(town):
+    """Ann and Cat are linked, and Bob, the host, is away."""
+    await town.start(3, "cat", "bob")
+    ann = await no_obstacle(town)
+    town.network.partition([town.bob])
+    await trio.sleep(20)
+    return ann
+
+
+@pytest.mark.parametrize("call", ["place", "bill"])
+@pytest.mark.parametrize("obstacle", [member_without_host, lost_link])
+@pytest.mark.parametrize("is_patient", [False, True])
+@virtual_time
+async def test_call_says_that_its_order_counts_when_the_host_returns(call, obstacle, is_patient):
+    async with open_town([BOB], patient=is_patient) as town:
+        ann = await obstacle(town)
+        if call == "bill":
+            await ann.submit(ORDER)
+        with trio.move_on_after(30):
+            await CALLS[call](ann)
+    host = ann.name_of(town.bob.peer_id)
+    (line,) = [line for line in town.lines if "is closing" not in line]
+    assert f"the host {host} is away" in line
+    assert f"counts when {host} returns; use `submit`" in line
+    assert not (is_patient and "no trade becomes final" in line)
+
+
+@pytest.mark.parametrize("has_ordinary_market", [False, True])
+@virtual_time
+async def test_absent_host_is_no_stall_if_all_open_markets_are_patient(has_ordinary_market):
+    async with open_town([BOB], patient=True) as town:
+        if has_ordinary_market:
+            await town.bob.approve(gb.ListMarket(gb.Market("JAM")), wait=True)
+        ann = await member_without_host(town)
+        await ann.submit(ORDER)
+        await trio.sleep(30)
+        assert (ann.stall is not None) == ann.finality.stalled == has_ordinary_market
+        assert bool(town.lines) == has_ordinary_market
+
+
+@pytest.mark.parametrize("obstacle", [no_obstacle, member_without_host, lost_link])
+@virtual_time
+async def test_wait_for_a_patient_market_says_that_it_awaits_the_halt(obstacle):
+    async with open_town([BOB], patient=True, closes=PAST) as town:
+        ann = await obstacle(town)
+        await trio.sleep(2)
+        line = await notice_of(town, CALLS["closed"], ann)
+    assert "TEA is patient, so wait_until_closed awaits its halt" in line
+
+
+@virtual_time
+async def test_wait_for_a_patient_market_is_silent_before_its_close():
+    async with open_town([BOB], patient=True, closes=PAST + timedelta(days=1)) as town:
+        ann = await no_obstacle(town)
+        with trio.move_on_after(30):
+            await ann.wait_until_closed("TEA")
+        assert not town.lines
+
+
+async def restarted_lone_host(town):
+    store = gb.MemoryStore()
+    options = {"clock": lambda: EPOCH_S + trio.current_time(), "store": store, "bootstrap": ["bob"]}
+    transport = town.network.transport("earlier")
+    async with gb.open_peer(town.genesis, key(ANN), transport=transport, **options) as ann:
+        await ann.place(ORDER, retry=True)
+    town.network.partition([town.bob])
+    await trio.sleep(10)
+    return await town.start(ANN, "ann", store=store, alone=True)
+
+
+@virtual_time
+async def test_restarted_host_says_that_a_close_awaits_a_member_or_a_halt():
+    async with open_town([ANN], closes=PAST) as town:
+        ann = await restarted_lone_host(town)
+        entry_count = ann.entry_count
+        line = await notice_of(town, CALLS["closed"], ann)
+        assert re.search("orders from this host's absence.*`halt TEA`.*backdate", line)
+        assert ann.entry_count == entry_count, "it signs nothing in vain"
+        await ann.approve(gb.ListMarket(gb.Market("TEA", closes=gb.HALTED)))
+        with trio.fail_after(1):
+            await ann.wait_until_closed("TEA")
+
+
+@virtual_time
+async def test_lone_host_says_that_its_order_awaits_a_member():
+    async with open_town([ANN], patient=True) as town:
+        line = await notice_of(town, CALLS["place"], await restarted_lone_host(town))
+    assert re.search("this host is alone.*count when a member links; use `submit`", line)

@@ -6,7 +6,7 @@ const MAX_NAMED = 3;
 const TENTATIVE = "New trades may be rolled back.";
 // How the remedy in a stall's message begins. A full stop alone may belong to a name: "Dr. Ng".
 const REMEDY =
-  /\. (?:Check this|Wait[,;]|Waiting cannot|(?:Start|Repair) the|Upgrade them|Open a TCP|Run `)/;
+  /\. (?:An order counts|Check this|Wait[,;]|Waiting cannot|(?:Start|Repair) the|Upgrade them|Open a TCP|Run `)/;
 
 // Return the status line, and whether it is a warning.
 export function describeStanding(peer) {
