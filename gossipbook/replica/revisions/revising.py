@@ -56,7 +56,7 @@ def why_unfit(snapshot: bytes, old: Market, new: Market, *, sealed_ms: int) -> s
 
 def _cap_expiries(state: MarketSnapshot, end_ms: int) -> MarketSnapshot:
     """Make every resting order expire by ``end_ms``. That time must not precede the latest seal's
-    ``not_before_ms``, since expiries that are final must not change.
+    ``Seal.not_before_ms``, since expiries that are final must not change.
     """
 
     def shortened(order: DumpedOrder) -> DumpedOrder:
