@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
 from itertools import pairwise
+from typing import Literal
 
 from gossipbook.cli.replay.table_columns import Table, id_columns
 from gossipbook.cli.replay.table_rows import Column, Row, columns_named, spelling, warn
@@ -45,6 +46,9 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _BARE_HOUR = re.compile(r"(?<![\d:+-])\d:\d\d(?![\d:.,]* ?[AP]M)")  # "1:01" may be after noon
 
+_Reading = Literal["day first", "month first", "year first"]
+
+_FEW_YEARS = 3
 _HOUR_S = 3_600
 _LOWEST_ABSOLUTE_NUMBER = 19_700_101
 """A date such as 20260302, and any time since 1970, is at least this."""
@@ -174,28 +178,48 @@ def _is_sorted_by_symbol(table: Table, rows: list[Row], columns: Sequence[Column
 
 
 def _sorted(rows: list[Row], columns: Sequence[Column]) -> list[Row]:
-    """Sort rows by their times, and try both readings of a date such as 02/03/2026."""
-    readings = [True]
-    if any(_YEAR_LAST.match(column.text(row)) for row in rows[:1] for column in columns):
-        readings.append(False)
-    orders, errors = [], []
-    for is_day_first in readings:
+    """Sort rows by their times, and try each reading of a date such as 02/03/26."""
+    orders: dict[_Reading, list[Row]] = {}
+    errors = []
+    for reading in _readings(rows, columns):
         try:
-            orders.append(_sorted_as(rows, columns, is_day_first=is_day_first))
+            orders[reading] = _sorted_as(rows, columns, reading)
         except UsageError as error:
             errors.append(error)
     if not orders:
         raise errors[0]
-    for row, other in zip(orders[0], orders[-1], strict=True):
-        if row != other:
-            raise columns[0].error(
-                row, f"may begin with the day or the month; write year-month-day, {_OR_REMOVE}"
-            )
-    return orders[0]
+    first_order = next(iter(orders.values()))
+    for reading, order in orders.items():
+        for row, other in zip(first_order, order, strict=True):
+            if row != other:
+                doubt = "the year" if reading == "year first" else "the day or the month"
+                problem = f"may begin with {doubt}; write 2026-03-02, {_OR_REMOVE}"
+                raise columns[0].error(row, problem)
+    return first_order
 
 
-def _sorted_as(rows: list[Row], columns: Sequence[Column], *, is_day_first: bool) -> list[Row]:
-    by_column = [_times_of(column, rows, is_day_first=is_day_first) for column in columns]
+def _readings(rows: list[Row], columns: Sequence[Column]) -> list[_Reading]:
+    """Return the ways in which the dates may be meant."""
+    if not any(_YEAR_LAST.match(column.text(row)) for row in rows[:1] for column in columns):
+        return ["day first"]
+    if _may_begin_with_year([columns[0].text(row) for row in rows]):
+        return ["day first", "month first", "year first"]
+    return ["day first", "month first"]
+
+
+def _may_begin_with_year(texts: Sequence[str]) -> bool:
+    """Return whether the first numbers of dates such as 26-02-27 span few years, or fewer than the
+    last ones would. Those of 31/01/26 and 01/02/26 do not.
+    """
+    dates = [match for match in map(_SHORT_DATE.match, texts) if match]
+    if len(dates) < len(texts):
+        return False
+    firsts, lasts = ([int(date[group]) for date in dates] for group in (1, 3))
+    return max(firsts) - min(firsts) <= max(_FEW_YEARS, max(lasts) - min(lasts))
+
+
+def _sorted_as(rows: list[Row], columns: Sequence[Column], reading: _Reading) -> list[Row]:
+    by_column = [_times_of(column, rows, reading) for column in columns]
     times = list(zip(*by_column, strict=True))
     rises = sum(before < after for before, after in pairwise(times))
     falls = sum(before > after for before, after in pairwise(times))
@@ -267,13 +291,11 @@ def _is_relative_number(text: str) -> bool:
     return number is not None and number < _LOWEST_ABSOLUTE_NUMBER
 
 
-def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> list[Decimal]:
+def _times_of(column: Column, rows: Sequence[Row], reading: _Reading) -> list[Decimal]:
     """Return a number for each row that sorts as its cell does. Raises UsageError."""
     texts = [column.text(row).upper() for row in rows]
     if len(set(texts)) < 2:
         return [Decimal()] * len(rows)
-    if _may_begin_with_year(texts):
-        raise column.error(rows[0], f"may begin with the year; write all its digits, {_OR_REMOVE}")
     is_number = number_in(texts[0]) is not None
     is_clock = bool(_CLOCK.match(texts[0]))
     zone = _ZONE_NAME.search(texts[0])  # a zone that all rows share does not affect their order
@@ -285,7 +307,7 @@ def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> lis
             time = number_in(text)
         elif is_clock == bool(_CLOCK.match(text)):
             bare = _ZONE_NAME.sub("", text) if has_one_zone else text
-            time = _seconds(f"1970-01-01 {bare}" if is_clock else bare, is_day_first=is_day_first)
+            time = _seconds(f"1970-01-01 {bare}" if is_clock else bare, reading)
         if time is None:
             raise column.error(
                 row,
@@ -296,20 +318,9 @@ def _times_of(column: Column, rows: Sequence[Row], *, is_day_first: bool) -> lis
     return times
 
 
-def _may_begin_with_year(texts: Sequence[str]) -> bool:
-    """Return whether dates such as 26-02-27 and 26-03-02 pass from one month into another, and
-    differ more in their last numbers than in their first. Within a month, all readings sort alike.
-    """
-    dates = [match for match in map(_SHORT_DATE.match, texts) if match]
-    if len({date[0][:5] for date in dates}) < 2:
-        return False
-    firsts, lasts = ([int(date[group]) for date in dates] for group in (1, 3))
-    return max(lasts) - min(lasts) > max(firsts) - min(firsts)
-
-
-def _seconds(text: str, *, is_day_first: bool) -> Decimal | None:
+def _seconds(text: str, reading: _Reading) -> Decimal | None:
     """Return the seconds since 1970 of a date, which a time of day may follow; None if invalid."""
-    text = _TWELVE_HOURS.sub(_as_24_hours, _with_iso_date(text, is_day_first=is_day_first))
+    text = _TWELVE_HOURS.sub(_as_24_hours, _with_iso_date(text, reading))
     fraction = _FRACTION.search(text)  # a datetime would lose its nanoseconds
     with suppress(UsageError):
         whole = (parse_time(_FRACTION.sub("", text)) - _EPOCH).total_seconds()
@@ -317,11 +328,13 @@ def _seconds(text: str, *, is_day_first: bool) -> Decimal | None:
     return None
 
 
-def _with_iso_date(text: str, *, is_day_first: bool) -> str:
+def _with_iso_date(text: str, reading: _Reading) -> str:
     """Rewrite the date at the start of a text as year-month-day."""
     if match := _YEAR_LAST.match(text):
         day, separator, month, year = match.groups()
-        if not is_day_first and separator != ".":  # nobody writes month.day.year
+        if reading == "year first":
+            year, day = day, year
+        elif reading == "month first" and separator != ".":  # nobody writes month.day.year
             day, month = month, day
     elif match := _NAMED_MONTHS[0].match(text) or _NAMED_MONTHS[1].match(text):
         day, month, year = match["day"], str(_MONTHS.index(match["month"]) + 1), match["year"]
