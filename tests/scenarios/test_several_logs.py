@@ -221,6 +221,18 @@ async def test_interruptions_cannot_prolong_the_wait_for_a_link_for_ever(tmp_pat
         nursery.cancel_scope.cancel()
 
 
+async def test_interruptions_before_an_order_do_not_use_up_its_wait_for_a_link(tmp_path):
+    async with open_laptops(tmp_path) as laptops:
+        await visit(laptops, "ann", 1)
+        ann = await laptops.start("ann", "bob")
+        for _ in range(2 * head_check.MAX_ALONE_RESTARTS):
+            await trio.sleep(6)
+            ann.join("bob")
+        began = trio.current_time()
+        await ann.submit(bid(2))
+        assert 10 <= trio.current_time() - began < 10.5
+
+
 @pytest.mark.parametrize("store", ["new", "lost"])
 async def test_empty_store_without_a_link_gets_an_error(tmp_path, store):
     async with open_laptops(tmp_path) as laptops:
