@@ -118,10 +118,13 @@ class KeyLogs:
             return self._delivery.held_bytes(key_of_log(author)) < MAX_HELD_BYTES
         sizes = {log: size for log in record.holding if (size := self._unapplied_bytes(log))}
         record.holding = dict.fromkeys(sizes)
-        if not after_gap:
+        log = self._logs.get(author)
+        if after_gap:
+            has_place = log is not None and log.waiting_count > 0
+        else:
             sizes = {log: size for log in sizes if (size := self._delivery.held_bytes(log.author))}
-        has_place = len(sizes) < MAX_HOLDING_LOGS or self._logs.get(author) in sizes
-        return has_place and sum(sizes.values()) < MAX_HELD_BYTES
+            has_place = log in sizes
+        return (has_place or len(sizes) < MAX_HOLDING_LOGS) and sum(sizes.values()) < MAX_HELD_BYTES
 
     def _unapplied_bytes(self, log: AuthorLog) -> int:
         return self._delivery.held_bytes(log.author) + log.waiting_bytes

@@ -91,6 +91,16 @@ def test_gaps_that_are_filled_do_not_get_around_the_budget():
     assert len(replica.delivery.held_authors) == MAX_HOLDING_LOGS
 
 
+def test_held_back_log_gets_no_gap_beyond_the_budget():
+    replica, liar = Replica(GENESIS), TestAuthor(1)
+    for author in map(liar.further, range(MAX_HOLDING_LOGS)):
+        author.write(hlc=at(1))
+        add(replica, author.write(hlc=at(2)))
+    first, _, third = [liar.write(hlc=FUTURE) for _ in range(3)]
+    add(replica, first, third)
+    assert sum(log.waiting_count for log in replica.logs.values()) == MAX_HOLDING_LOGS
+
+
 def test_budget_is_free_again_once_the_entries_are_due():
     replica, author = Replica(GENESIS), TestAuthor(1)
     add(replica, *[author.further(number).write(hlc=FUTURE) for number in range(50)])
