@@ -235,6 +235,27 @@ def test_entries_that_depend_on_each_other_block_only_their_own_logs():
     assert club.peers[0].replica.delivery.held_count == 2
 
 
+def test_refused_logs_leave_a_link_room_for_an_honest_one(monkeypatch):
+    """Peer 1 holds more logs that peer 0 refuses than it may announce. All sort before its own."""
+    monkeypatch.setattr(key_logs, "MAX_HOLDING_LOGS", 2)
+    genesis = gb.Genesis("open", [gb.Market("TEA")])
+    config = gb.GossipConfig(unknown_authors_limit=8)
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=0, seed=1, config=config)
+    cluster.run_for(3)
+    for index, peer in enumerate(cluster.peers):
+        keys = [TestAuthor(number, genesis) for number in range(10, 30)]
+        logs = [key.further(256 * (2 * index + log)) for key in keys for log in range(2)]
+        entries = [log.write(hlc=hlc_in(cluster, 10**6)) for log in logs]
+        peer.replica.add(entries, local_ms=peer.running.local_ms)
+    cluster.run_for(20)
+    cluster.partition({0})
+    cluster.submit(1, ORDER)
+    cluster.run_for(1)
+    cluster.heal()
+    cluster.run_for(30)
+    assert len(cluster.peers[0].book("TEA").orders) == 1
+
+
 class TestLogWithoutRoom:
     """Peer 0 has no room for the cheat's key. The others hold a log that is due in a minute."""
 
