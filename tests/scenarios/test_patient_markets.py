@@ -163,7 +163,7 @@ async def test_only_the_halt_closes_and_its_seal_frees_all_funds():
         assert bob.exposure("W1")["buy"] == 0 and bob.available("W1", final=True) == funds
 
 
-async def test_member_reads_every_result_offline_after_the_halt():
+async def test_member_reads_every_result_offline_after_the_halt(caplog):
     club = await founded()
     async with club.meeting("ann", "bob", "cat", at=1) as (ann, bob, cat):
         await bob.place(buy(5), retry=True)
@@ -174,6 +174,7 @@ async def test_member_reads_every_result_offline_after_the_halt():
             await bob.wait_until_closed("W1")
             bills = await bob.bill("W1"), await bob.bill("W1", member="cat")
         assert [bill.quantity for bill in bills] == [2, -2]
+        assert len(await bob.ledger("W1")) == 1 and "may lack" not in caplog.text
 
 
 async def test_halt_is_for_good_and_the_term_cannot_change():

@@ -83,6 +83,7 @@ TEA_FORM = {
     "opens": None,
     "closes": None,
     "max_open_orders": None,
+    "patient": False,
 }
 
 FORMS: list[tuple[object, object]] = [

@@ -160,3 +160,10 @@ async def test_bot_quotes_where_the_book_is(price: int) -> None:
         assert await trade_for(10, peer, rate_per_s=5, seed=1)
         prices = [trade.price for trade in peer.trades("TEA")]
         assert len(prices) > 3 and all(abs(each - price) < 20 for each in prices)
+
+
+async def test_bot_trades_in_a_patient_market_which_refuses_expiries() -> None:
+    genesis = gb.Genesis("club", [gb.Market("W1", patient=True)], witnesses=[keypair(1).peer_id])
+    async with open_alone(genesis) as peer:
+        assert await trade_for(5, peer, rate_per_s=5, seed=1)
+        assert peer.orders("W1")
