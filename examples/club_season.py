@@ -24,6 +24,7 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
+from gossipbook.market_data import Position
 
 GUESTS = ["bob", "cat", "dan", "eve", "fay", "gus", "hal", "ida", "jon", "kim", "leo"]
 NEWCOMERS = {3: "mia", 7: "ned"}  # by week
@@ -49,7 +50,7 @@ def market(week: int) -> gb.Market:
 async def main(attendance: float) -> None:
     chance = random.Random(1)
     members = ["ann", *GUESTS]
-    announced: dict[int, dict[str, gb.Position]] = {}
+    announced: dict[int, dict[str, Position]] = {}
     wanted = counted = 0
 
     async with gb.start_market("ann", market(1), listen="127.0.0.1:0") as ann:

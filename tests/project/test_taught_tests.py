@@ -96,6 +96,13 @@ CASES = {
         Case("quantity <= 5", "test_careful_buyer_never_overbuys()", {"5, client_id=1": "5"}),
     ],
     "examples/classroom_auction.py": [Case("left ==", "run(main)", WRONG_CASH)],
+    "examples/club_season.py": [
+        Case(
+            "bills ==",
+            "trio.run(main, 0.5, clock=MockClock(autojump_threshold=0.002))",
+            {"closes=gb.HALTED": "closes=friday(week)", "= 5, 9, 12": "= 5, 9, 1"},
+        ),
+    ],
     "examples/own_invariant.py": [
         Case("spent <= BUDGET", BUDGET, {'peer.exposure("TEA")["buy"]': "0"}),
         Case("crossed", BUDGET, MISSES_A_TRADE),
