@@ -6,22 +6,15 @@ from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FirstState, FolderState
 
 LOST = "{store} is lost or old, so this peer signs once members have restored its log and seals"
-COPIED = "{folder} was copied or changed, so this peer signs once a member confirms its log"
-NO_WATERMARK = "{folder} has no watermark, so this peer signs once a member confirms its log"
-AFTER_TAKEOVER = (
-    "that is normal, once, if you took over just before a stop or before gossipbook 0.7"
-)
+COPIED = "{folder} was copied or changed, so this peer signs once members have confirmed its log"
+NO_WATERMARK = "{folder} has no watermark, so this peer signs once members have confirmed its log"
+AFTER_TAKEOVER = "that is normal, once, if you took over with an earlier release"
 
-ALL_MEMBERS = (
-    "have ALL members resume their folders first: 20 s after the first has linked,",
-    "a sole witness signs again: trades that only absent ones hold are lost, and its log may fork",
-)
-PAST_WITNESSES = "with the autopilot, its seals also wait for every member that has been a witness"
-IF_BACKUP = "if this is an old backup, stop now and move {store}* away: you may have handed over"
-IF_UNSENT = "if all have linked and it still waits, its last entries or seals reached nobody:"
-DELETE_WATERMARK = "stop it, and delete {watermark}"
+ALL_MEMBERS = "a sole witness awaits each member once, and 20 s: have them resume their folders"
+IF_GONE = "if one is gone for good, start once with --accept-loss: what only it holds is lost"
+IF_UNSENT = "do the same if all have linked and it still waits: its last writes reached nobody"
 IF_UNUSED = "if nobody ever joined, or every store is lost, move {folder} away, and start again"
-IF_LATEST = "if no member can run, and this is surely the latest copy, start once with --alone"
+IF_LATEST = "if this is surely the latest copy, start once with --alone, which skips the wait"
 ONE_COPY = "never start another copy of {folder} again: that would fork your log"
 
 
@@ -33,29 +26,25 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
     if is_guest or peer.running.first_state is not FirstState.RECOVER:
         return []
     advise = _after_loss if peer.running.is_store_lost else _after_copy
-    lines = advise(member, is_volunteer=inspection.runs_autopilot(peer))
+    lines = advise(member)
     folder = member.folder
     paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
     first, *others = (line.format(**paths) for line in lines)
     return [f"recover  {first}", *(f"         {line}" for line in others)]
 
 
-def _after_loss(member: Member, *, is_volunteer: bool) -> list[str]:
+def _after_loss(member: Member) -> list[str]:
     """A lost store does not show the member's present role, so the advice suits each."""
-    lines = [LOST, *ALL_MEMBERS]
-    if is_volunteer:
-        lines.append(PAST_WITNESSES)
+    lines = [LOST, ALL_MEMBERS, IF_GONE]
     if member.evidence.log_length or member.evidence.seal_number:
-        lines += [IF_UNSENT, DELETE_WATERMARK]
+        lines.append(IF_UNSENT)
     if member.is_founder:
         lines.append(IF_UNUSED)
     return lines
 
 
-def _after_copy(member: Member, *, is_volunteer: bool) -> list[str]:
+def _after_copy(member: Member) -> list[str]:
     lines = [COPIED]
     if member.evidence.state is FolderState.UNMARKED:
         lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_TAKEOVER]
-    if is_volunteer:
-        lines.append(IF_BACKUP)
-    return [*lines, *ALL_MEMBERS, IF_LATEST, ONE_COPY]
+    return [*lines, ALL_MEMBERS, IF_GONE, IF_LATEST, ONE_COPY]

@@ -143,6 +143,8 @@ class WaitCauses:
                 return RECOVERY
             if not self._protocol.is_linked:
                 return self._outage()
+            if inspection.roll_call(self._peer):
+                return RECOVERY
         return Cause(type(obstacle).__name__, str(obstacle))
 
     def _behind(self) -> Cause:

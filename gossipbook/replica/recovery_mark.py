@@ -14,12 +14,22 @@ votes to record there. So the mark takes the values just below ``NEVER``::
 
 ``signing/store_recovery.py`` moves a store through the stages. In each of them, a witness adds
 ``2**31`` while it lacks seals that a link has claimed (``consensus/seal_claims.py``).
+
+Every store also keeps ``peers``. Under ``ROLL_CALL_KEY``, that holds no address, but the record of
+an unfinished roll call (``signing/roll_call.py``), or else nothing.
 """
 
+from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
 from gossipbook.replica.stored import NEVER
+
+ROLL_CALL_KEY = PeerId(bytes(PEER_ID_SIZE_BYTES))
+"""No peer has this key."""
+
+COPY_ID_SIZE_BYTES = 8
 
 _VALUES_PER_STAGE = 1 << 32
 _SEAL_CLAIM = 1 << 31
@@ -70,6 +80,30 @@ class RecoveryMark(NamedTuple):
 
 JUST_LOST = RecoveryMark(Stage.SEARCHING)
 CONFIRMED = RecoveryMark(Stage.CONFIRMED)
+
+
+class RollCallRecord(NamedTuple):
+    """The members that a recovering store has heard from."""
+
+    copy_id: int
+    """Identifies the copy of a member's folder that has heard them; 0 without a folder."""
+    heard: frozenset[PeerId]
+
+    @staticmethod
+    def heard_by(copy_id: int, value: bytes) -> list[PeerId]:
+        """Return the members in a stored record, unless another copy has written it."""
+        if value[:COPY_ID_SIZE_BYTES] != copy_id.to_bytes(COPY_ID_SIZE_BYTES):
+            return []
+        starts = range(COPY_ID_SIZE_BYTES, len(value), PEER_ID_SIZE_BYTES)
+        return [PeerId(value[start : start + PEER_ID_SIZE_BYTES]) for start in starts]
+
+    def encode(self) -> bytes:
+        return self.copy_id.to_bytes(COPY_ID_SIZE_BYTES) + b"".join(sorted(self.heard))
+
+
+def addresses_in(peers: Mapping[PeerId, bytes]) -> dict[PeerId, bytes]:
+    """Return a store's ``peers`` without the record of a roll call."""
+    return {key: address for key, address in peers.items() if key != ROLL_CALL_KEY}
 
 
 def is_marked_lost(votes_from: int) -> bool:

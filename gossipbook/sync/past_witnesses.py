@@ -1,7 +1,6 @@
 """Past witnesses: who has held a seat, and who has never lost one, according to the checkpoints.
 
-A key that has replaced a witness's counts as the same member. While a trusted checkpoint leaves a
-gap in the handovers, any member may have held a seat.
+A key that has replaced a witness's counts as the same member.
 """
 
 from collections.abc import Iterator
@@ -26,9 +25,8 @@ class PastWitnesses(Component):
         return {key for key in founders if all(key in seated for seated in self._witness_sets())}
 
     def members(self) -> frozenset[PeerId]:
-        """Return the present keys of the members that are, were or may have been witnesses."""
-        checkpoints = self._checkpoints
-        position = self._replica.sealed.number, len(checkpoints.certificates), checkpoints.open_gap
+        """Return the present keys of the members that are or were witnesses."""
+        position = self._replica.sealed.number, len(self._checkpoints.certificates)
         if position != self._scanned:
             self._scanned, self._members = position, self._scan()
         return self._members
@@ -36,8 +34,6 @@ class PastWitnesses(Component):
     def _scan(self) -> frozenset[PeerId]:
         replica = self._replica
         keys = {key for seated in self._witness_sets() for key in seated}
-        if self._checkpoints.open_gap is not None:
-            keys.update(replica.sealed.members or ())
         latest = (replica.roster.directory.keys_of(key)[0] for key in keys)
         members = filter(replica.may_write, latest)
         return frozenset(key for key in members if not replica.is_closed(key))

@@ -69,7 +69,9 @@ async def classroom(*names, genesis=CLASS):
 
 
 async def recover(room):
-    """Restart the host ann with a lost store, and return her peer, which dials bob."""
+    """Restart the host ann with a lost store, and return her peer, which dials bob. She gives up on
+    cat, unless that runs.
+    """
     await room.close("ann")
-    room.stores["ann"] = gb.MemoryStore()
-    return await room.start("ann", dials="bob", alone=False, rejoin=True)
+    room.stores["ann"], is_cat_gone = gb.MemoryStore(), "cat" not in room.running
+    return await room.start("ann", dials="bob", alone=False, rejoin=True, accept_loss=is_cat_gone)

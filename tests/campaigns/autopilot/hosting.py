@@ -116,7 +116,7 @@ class Hosting:
         return [
             member
             for member in self._club.members
-            if member.kind is Kind.VOLUNTEER and member.is_up and member.is_trader
+            if member.kind is Kind.VOLUNTEER and member.is_up
             if all(position <= _position(member.peer) for position in self._made)
         ]
 

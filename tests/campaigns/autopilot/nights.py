@@ -86,9 +86,7 @@ async def shared_sleep(story):
 async def loss_while_others_are_away(story):
     """A former sole witness loses its store, and recovers beside members that missed its handover.
 
-    The story keeps to the limits in ``docs/reference/recovery.md``. The successor has had a seat
-    before. The plain copy is older than the sole seat, or it would equal a moved folder. And the
-    victim submits nothing until the successor is back, since that would fork its own log.
+    It keeps ordering, which only its roll call makes safe.
     """
     club, draw = story.club, story.draw
     await story.settle()
@@ -114,13 +112,11 @@ async def loss_while_others_are_away(story):
     shutil.rmtree(backup)
     await story.rest(NIGHT_S)
 
-    victim.is_trader = False
     await arrive(story, _shuffled(story, [victim, *others]))
     club.share_addresses()
     await trio.sleep(RECOVERY_S)
     await arrive(story, [successor])
     await story.judge.wait_until_settled()
-    victim.is_trader = True
     story.counts["losses while others are away"] += 1
 
 

@@ -433,7 +433,7 @@ async def laptop_lost(club: Club, random: Random) -> None:
         shutil.rmtree(folder)
         copy.rename(folder)
         await market.run(market.witness)
-        advice("have ALL members resume their folders", market.running[market.witness].logged())
+        advice("have them resume their folders", market.running[market.witness].logged())
         for name in sorted(market.plain_members, key=lambda name: name != loser):
             await market.run(name)
         await market.trade(market.witness, loser)

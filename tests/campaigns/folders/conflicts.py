@@ -29,6 +29,8 @@ class Run:
     """The same for a member who has been the sole witness, and has another role by now."""
     is_vouched_for: bool
     """Whether its user has passed ``alone=True``."""
+    must_hear_all: bool
+    """Whether its folder has visibly changed, and its user has not accepted a loss."""
     began_s: float
     answers_s: dict[bytes, float] = field(default_factory=dict)
     """When each member first told it the length of its log."""
@@ -87,6 +89,16 @@ class Conflict(NamedTuple):
         return any(_has_told(holder, self.later) for holder in self.holders)
 
     @property
+    def is_holder_known(self):
+        """Whether the later process has a holder on its list, and has never been linked to it."""
+        peer = self.later.process.peer
+        if peer is None or peer.genesis.continues is not None:
+            return False
+        keys = {holder.process.peer.peer_id for holder in self.holders}
+        known = {key for key in peer.membership.members if not peer.running.replica.is_closed(key)}
+        return bool(keys & known - self.later.process.machine.met)
+
+    @property
     def has_holder_called(self):
         """Whether a holder that runs has had time to dial the later process during its recovery.
         Such a member is not absent, even if it was refused. But nobody dials a removed key.
@@ -115,11 +127,15 @@ def _nobody_holds_it(conflict):
 
 
 def _only_absent_members_hold_it(conflict):
-    """A sole witness must first give them the full time, whatever she signs or reads."""
+    """A sole witness must first give them the full time, whatever she signs or reads. After a
+    restore, she may only miss those that she does not know as members.
+    """
     if conflict.is_holder_linked or not conflict.run.answers_s:
         return False
     if not conflict.later.is_sole_witness:
         return True
+    if conflict.run.must_hear_all and conflict.is_holder_known:
+        return False
     return conflict.run.has_waited(conflict.later.at_s) and not conflict.has_holder_called
 
 

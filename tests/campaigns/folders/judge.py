@@ -76,6 +76,7 @@ class Judge:
 
         def answered(check, link, message):
             self._run().answers_s.setdefault(link.peer_id, trio.current_time())
+            current_process.get().machine.met.add(link.peer_id)
             on_your_head(check, link, message)
 
         def reported(check, link, message):

@@ -158,6 +158,7 @@ class Market:
             is_untouched=machine in self._untouched,
             is_untouched_former=machine in self._untouched_former,
             is_vouched_for="alone" in options,
+            must_hear_all=machine in self._in_doubt and not {"alone", "accept_loss"} & {*options},
             began_s=process.began_s,
         )
         opening = function(
@@ -247,6 +248,7 @@ class Market:
         self._untouched.discard(machine)
         self._untouched_former.discard(machine)
         self._in_doubt.add(machine)
+        machine.met.clear()
         self._changed.add(machine)
         self._provably_old.discard(machine)
 

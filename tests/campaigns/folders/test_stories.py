@@ -59,6 +59,10 @@ GUARDS = {
         ),
         "second seal",
     ),
+    "a restored store awaits nobody": (
+        "2 guests, seed 10: away bob, lose_folder ann, start cat, start ann, wait",
+        "second|short bill",
+    ),
     "a recovering peer refuses unknown keys": (
         # Eve dials only Ann. Cat would accept her, and pass on what she holds.
         (

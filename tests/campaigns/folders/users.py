@@ -166,8 +166,10 @@ class Users:
             await self._restart(machine, "it cannot verify the other chain", deleting="store")
         elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
             await market.continue_network(machine)
-        elif "stop it, and delete" in said and is_stuck and self._have_linked(process, others):
-            await self._restart(machine, "its last entries reached nobody", deleting="watermark")
+        elif "still waits" in said and is_stuck and self._have_linked(process, others):
+            await self._accept_loss(machine, "its last entries reached nobody")
+        elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
+            await self._accept_loss(machine, "those that it awaits are gone")
         elif "start once with alone=True" in said and is_stuck and not others:
             await market.close(machine)
             await market.open(machine, alone=True)
@@ -220,6 +222,20 @@ class Users:
         """Return whether these have linked, as far as they are members on the process's chain."""
         keys = {self._market.key_of(name) for name in names}
         return keys & {*process.peer.membership.members} <= {*process.peer.peers()}
+
+    def _awaits_only_leavers(self, process):
+        """Return whether all the members that a process awaits have left for good."""
+        market = self._market
+        awaited = process.peer.running.recovery_wait.roll_call.missing
+        keys = {other.peer.peer_id for other in self._members}
+        return bool(awaited) and not market.absent and awaited.isdisjoint(keys)
+
+    async def _accept_loss(self, machine, reason):
+        market = self._market
+        market.note(f"{machine.folder.name} accepts a loss, since {reason}")
+        await market.close(machine)
+        market.judge.recorded[machine].clear()
+        await market.open(machine, accept_loss=True)
 
     async def _give_up(self, machine):
         """Run the member's other copy instead, or else recover this one from the members."""

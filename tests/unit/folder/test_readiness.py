@@ -43,3 +43,19 @@ async def test_any_other_folder_needs_a_link(tmp_path, obstacle):
         bob = await club.start(club.bob, alone=False if obstacle == "alone=False" else None)
         with pytest.raises(gb.OwnHeadUnconfirmed):
             await bob.submit(ORDER)
+
+
+async def test_original_that_has_met_its_copys_orders_no_longer_signs_alone(tmp_path):
+    async with open_laptops(tmp_path) as club:
+        await club.found(club.bob, market=PATIENT)
+        await club.stop(club.bob)
+        original, club.bob.folder = club.bob.folder, club.copy(club.bob, "copy")
+        await (await club.start(club.bob)).place(ORDER)
+        await club.join(club.cat)
+        await club.stop(club.bob, club.ann)
+        club.bob.folder = original
+        await club.start(club.bob)
+        await trio.sleep(0.5)
+        await club.stop(club.bob, club.cat)
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await (await club.start(club.bob)).submit(ORDER)

@@ -178,7 +178,7 @@ async def test_continuation_keeps_the_mark(tmp_path):
 @pytest.mark.parametrize("looks_intact", [False, True])
 @virtual_time
 async def test_restart_remembers_an_entry_that_has_proven_a_longer_log(looks_intact):
-    shop = Shop(**LISTED | {"witnesses": [key(4).peer_id]})
+    shop = Shop(**LISTED | {"witnesses": [key(3).peer_id, key(4).peer_id]})  # so no roll call
     options = {"store": gb.MemoryStore(), "rejoin": True}
     shop.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02, bandwidth=20_000))
     async with shop.open(BOB) as bob:

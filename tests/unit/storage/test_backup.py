@@ -153,7 +153,7 @@ def test_restored_peer_signs_only_after_its_later_entries_have_returned():
             follow(RESTORE)
             assert "has lost its votes" in run("last-word", STORE, "--key", "alice.key").stderr
             async with open_alice() as alice:
-                with pytest.raises(gb.OwnHeadUnconfirmed, match="comes from a backup"):
+                with pytest.raises(gb.OwnHeadUnconfirmed, match="was lost, restored or copied"):
                     await alice.submit(ORDER)
             async with open_linked("bob", rejoin=True) as alice:
                 await alice.place(ORDER)
@@ -188,7 +188,7 @@ def test_backup_from_before_a_continuation_does_not_sign_in_the_next_network():
     follow(BACK_UP + CONTINUE)
     run_in_virtual_time(trade_in_next_network)
     follow(RESTORE)
-    with pytest.raises(gb.OwnHeadUnconfirmed, match="comes from a backup"):
+    with pytest.raises(gb.OwnHeadUnconfirmed, match="was lost, restored or copied"):
         run_in_virtual_time(trade_in_next_network)
 
 

@@ -1,26 +1,21 @@
-"""A volunteer with a lost or restored store awaits the past witnesses before it seals alone.
+"""A volunteer with a lost or restored store awaits whoever may have taken its seat.
 
 The members have real folders, and run in virtual time.
 """
 
-import random
-import shutil
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
 
 import pytest
 import trio
-from campaigns.folders.machines import Machine, Process, without_sockets
+from support.laptops import Laptops, crossing, final_prices, open_laptops
 from support.protocol_driver import key
-from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.cli.prompt.session import Session
-from gossipbook.folder import joining
 from gossipbook.services.health import why_behind
-from gossipbook.signing import recovery_wait
+from gossipbook.signing import roll_call
 
 pytestmark = [virtual_time, pytest.mark.long, pytest.mark.usefixtures("short_recovery_wait")]
 
@@ -28,41 +23,8 @@ LONG_S = 10
 """Much longer than the shortened recovery wait."""
 
 
-class Club:
-    """The volunteers Ann and Bob, and the plain members Cat and Dan."""
-
-    def __init__(self, folder, nursery):
-        self.machines = [
-            Machine(name, folder / name, f"127.0.0.1:{port}")
-            for port, name in enumerate(["ann", "bob", "cat", "dan"], 7001)
-        ]
-        self.ann, self.bob, self.cat, self.dan = self.machines
-        self._network, self._nursery = gb.MemoryNetwork(seed=1), nursery
-
-    async def run(self, machine, opening):
-        await self._nursery.start(Process(machine, self._network).run, opening)
-        return machine.process.peer
-
-    async def start(self, machine, **options):
-        options.setdefault("autopilot", machine in (self.ann, self.bob))
-        others = [other.address for other in self.machines if other.is_running]
-        return await self.run(machine, gb.open_folder(machine.folder, bootstrap=others, **options))
-
-    async def stop(self, *machines):
-        for machine in machines:
-            if machine.is_running:
-                await machine.process.stop()
-
-    async def found(self):
-        """Leave only Cat running, and Bob, to whom Ann has handed over."""
-        opening = gb.start_market(self.ann.folder, listen=self.ann.address, autopilot=True)
-        self.invitation = (await self.run(self.ann, opening)).invite(uses=3)
-        for guest in self.dan, self.cat, self.bob:
-            opening = gb.join_market(self.invitation, guest.folder, autopilot=guest is self.bob)
-            await self.run(guest, opening)
-        await self.stop(self.dan, self.ann)
-        assert self.bob.process.is_sole_witness
-        await trade(self.cat, 10)
+class Club(Laptops):
+    """The volunteers Ann and Bob, and the plain member Cat."""
 
     async def hand_back_without_cat(self):
         await self.stop(self.cat, self.bob)
@@ -78,32 +40,24 @@ class Club:
         self.bob.lose_folder()
         return await self.start(self.bob, **options)
 
-    async def restore_backup(self, saved):
-        await self.stop(self.bob)
-        self.bob.back_up(saved)
-        self.bob.restore_store(saved)
-        await self.start(self.bob)
-
     async def assert_bob_awaits(self, names):
         await trio.sleep(LONG_S)
         process = self.bob.process
-        (notice,) = [text for text in process.warnings if "heard from" in text]
-        assert f"heard from {names};" in notice and "omit --autopilot" in notice
+        (notice,) = [text for text in process.warnings if "sole witness's store was" in text]
+        assert f"heard from {names};" in notice and "--accept-loss" in notice
         assert why_behind(process.peer) == f"not caught up: {notice}"
 
 
 @asynccontextmanager
 async def open_club(folder):
-    with without_sockets(random.Random(1)), trio.fail_after(300):
-        async with trio.open_nursery() as nursery:
-            club = Club(folder, nursery)
-            await club.found()
-            yield club
-            await club.stop(*club.machines)
-
-
-def crossing(price):
-    return [gb.LimitOrder("DEMO", side, price=price, quantity=1) for side in ("sell", "buy")]
+    """Leave only Cat running, and Bob, to whom Ann has handed over."""
+    async with open_laptops(folder, Club) as club:
+        club.volunteers = club.ann, club.bob
+        await club.found(club.cat, club.bob)
+        await club.stop(club.ann)
+        assert club.bob.process.is_sole_witness
+        await trade(club.cat, 10)
+        yield club
 
 
 async def trade(machine, price):
@@ -111,16 +65,15 @@ async def trade(machine, price):
         await machine.process.peer.place(crossing(price))
 
 
-async def final_prices(peer):
-    return [trade.price for trade in await peer.ledger("DEMO")]
-
-
-@pytest.mark.parametrize("store", ["lost", "backup", "outdated copy"])
+@pytest.mark.parametrize("store", ["lost", "backup", "outdated copy", "copied folder"])
 async def test_forgotten_handover_leaves_one_history_also_after_a_restart(tmp_path, store):
     async with open_club(tmp_path) as club:
         bob, saved = club.bob, tmp_path / "saved"
         if store == "backup":
             bob.back_up(saved)
+        elif store == "copied folder":
+            await trio.sleep(2)
+            club.copy(bob, "saved")
         elif store == "outdated copy":
             bob.save_store(saved)
             await club.cat.process.peer.place(gb.LimitOrder("DEMO", "buy", price=1, quantity=1))
@@ -144,16 +97,15 @@ async def test_forgotten_handover_leaves_one_history_also_after_a_restart(tmp_pa
 
 
 async def test_join_market_returns_once_the_past_witness_has_no_later_seal(tmp_path):
-    """Dan, who has never been a witness, stays away."""
     async with open_club(tmp_path) as club:
         await club.stop(club.bob)
         club.bob.delete_store()
-        joining.ask_inviter = AsyncMock(side_effect=gb.Unreachable("away"))  # until the club closes
-        opening = gb.join_market(
-            club.invitation, club.bob.folder, autopilot=True, bootstrap=[club.cat.address]
-        )
+
+        async def join():
+            await club.join_without_inviter(club.bob, bootstrap=[club.cat.address])
+
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(club.run, club.bob, opening)
+            nursery.start_soon(join)
             await trio.sleep(2 * LONG_S)
             assert not club.bob.is_running
             await club.start(club.ann, autopilot=False)
@@ -161,24 +113,18 @@ async def test_join_market_returns_once_the_past_witness_has_no_later_seal(tmp_p
         await trade(club.bob, 20)
 
 
-async def test_one_start_without_the_autopilot_overrides_the_wait(tmp_path):
+async def test_only_an_accepted_loss_overrides_the_wait(tmp_path):
     """A backup is the hardest case, since it stays suspect until its key signs."""
     async with open_club(tmp_path) as club:
-        await club.restore_backup(tmp_path / "saved")
-        await club.assert_bob_awaits("ann")
-        for autopilot in False, True:
-            await club.stop(club.bob)
-            bob = await club.start(club.bob, autopilot=autopilot)
-            await bob.wait_until_caught_up()
-        await trade(club.bob, 20)
-
-
-async def test_moved_folder_awaits_no_past_witness(tmp_path):
-    async with open_club(tmp_path) as club:
         await club.stop(club.bob)
-        club.bob.folder = shutil.copytree(club.bob.folder, tmp_path / "moved")
-        await club.start(club.bob)
-        assert "if this is an old backup" in club.bob.process.warnings[0]
+        club.bob.back_up(tmp_path / "saved")
+        club.bob.restore_store(tmp_path / "saved")
+        await club.start(club.bob, autopilot=False)
+        await club.assert_bob_awaits("ann")
+        for accept_loss in True, False:
+            await club.stop(club.bob)
+            bob = await club.start(club.bob, accept_loss=accept_loss)
+            await bob.wait_until_caught_up()
         await trade(club.bob, 20)
 
 
@@ -197,24 +143,28 @@ async def test_past_witness_is_awaited_under_its_new_key(tmp_path):
         await club.assert_bob_awaits("ann")
 
 
-async def test_all_members_are_awaited_until_the_skipped_handovers_are_known(tmp_path, monkeypatch):
-    monkeypatch.setattr(recovery_wait, "MAX_NAMES_IN_NOTICE", 1)
-    monkeypatch.setattr(recovery_wait, "RECOVERY_WAIT_US", 5_000_000)  # for the state sync
+async def test_long_list_of_names_is_cut(tmp_path, monkeypatch):
+    monkeypatch.setattr(roll_call, "MAX_NAMES_IN_NOTICE", 1)
     async with open_club(tmp_path) as club:
-        await club.lose_store(checkpoint=club.cat.process.peer.checkpoint)
-        await club.assert_bob_awaits("ann, and 1 more")
-        await club.start(club.ann, autopilot=False)
-        await trio.sleep(3)
-        await club.stop(club.ann)
-        assert "heard from dan;" in why_behind(club.bob.process.peer)
-        await club.start(club.dan)
-        await trade(club.cat, 20)
+        await club.stop(club.cat, club.bob)
+        club.bob.folder = club.copy(club.bob, "moved")
+        assert "heard from ann, and 1 more;" in why_behind(await club.start(club.bob))
 
-        checkpoints = club.bob.process.peer.running.checkpoints
-        await until(lambda: checkpoints.open_gap is None, "the gap is filled")
-        await club.stop(club.dan)
-        await club.restore_backup(tmp_path / "saved")
-        await club.assert_bob_awaits("ann")
+
+@pytest.mark.parametrize("accept_loss", [False, True])
+async def test_volunteer_of_an_open_network_awaits_only_the_past_witnesses(accept_loss):
+    genesis = gb.Genesis("open", [gb.Market("DEMO")], witnesses=[key(1).peer_id], quorum="majority")
+    async with testing.open_cluster(genesis, 2, witnesses=1, autopilot=True) as cluster:
+        await cluster.peers[1].place(crossing(10))
+        await trio.sleep(LONG_S)
+        await cluster.leave(0)
+        guest = await cluster.join()
+        await trio.sleep(LONG_S)
+        await cluster.crash(1)
+        await cluster.restart(1, "lost", accept_loss=accept_loss)
+        await trio.sleep(3 * LONG_S)
+        awaited = cluster.peers[1].running.recovery_wait.roll_call.missing
+        assert awaited == (set() if accept_loss else {cluster.peers[0].peer_id}), guest
 
 
 async def test_wait_for_a_running_member_behind_a_router_is_explained_at_both_ends():
@@ -235,5 +185,5 @@ async def test_wait_for_a_running_member_behind_a_router_is_explained_at_both_en
         await trio.sleep(3 * LONG_S)
         remedy = cluster.peers[0].stall.remedy
         assert remedy.index("router") < remedy.index("`health`") < remedy.index("continue")
-        with pytest.raises(gb.UsageError, match=r"a router keeps them.*omit --autopilot"):
+        with pytest.raises(gb.UsageError, match=r"a router keeps them.*--accept-loss"):
             await Session(cluster.peers[last]).answer("health")
