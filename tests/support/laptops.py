@@ -1,81 +1,92 @@
-"""A host and its members on laptops that open and close: real folders, in virtual time."""
+"""Real peers with default options, whose machines are stopped, copied, restored and rebooted."""
 
-import random
 import shutil
-import time
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
 
 import trio
-from campaigns.folders.machines import Machine, Process, without_sockets
-from support.permissions import FILE_TICK_S
 
 import gossipbook as gb
-from gossipbook.folder import joining
+from gossipbook.signing.pens import SimulatedPens
 
-ORDER = gb.LimitOrder("DEMO", "buy", price=1, quantity=1)
-
-
-def crossing(price):
-    return [gb.LimitOrder("DEMO", side, price=price, quantity=1) for side in ("sell", "buy")]
+GENESIS = gb.Genesis("laptops", [gb.Market("TEA")])
 
 
-async def final_prices(peer):
-    return [trade.price for trade in await peer.ledger("DEMO")]
+def bid(price, quantity=1):
+    return gb.LimitOrder("TEA", "buy", price=price, quantity=quantity)
+
+
+def ask(price, quantity=1):
+    return gb.LimitOrder("TEA", "sell", price=price, quantity=quantity)
+
+
+def bids_at(peer):
+    """Return the prices of the resting bids, ascending."""
+    return sorted(int(order.price) for order in peer.book("TEA").orders if order.side == "buy")
+
+
+def log_count(peer, key):
+    return len([*peer.replica.key_logs.of(key)])
 
 
 class Laptops:
-    """Ann founds the market."""
+    """Each name has a folder with a key file and a store, and an address."""
 
-    def __init__(self, folder, nursery):
-        self.machines = [
-            Machine(name, folder / name, f"127.0.0.1:{port}")
-            for port, name in enumerate(["ann", "bob", "cat", "dan"], 7001)
-        ]
-        self.ann, self.bob, self.cat, self.dan = self.machines
-        self.volunteers = ()
-        self._network, self._nursery = gb.MemoryNetwork(seed=1), nursery
+    def __init__(self, root, nursery, genesis):
+        self.root, self.genesis = root, genesis
+        self.network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.02))
+        self.events = {}
+        """The events of each name's peers."""
+        self._nursery = nursery
+        self._stops = {}
 
-    async def run(self, machine, opening):
-        await self._nursery.start(Process(machine, self._network).run, opening)
-        return machine.process.peer
+    async def start(self, name, *contacts, key=None, dialable=True, **options):
+        folder = self.root / name
+        folder.mkdir(exist_ok=True)
+        transport = self.network.transport(name, dialable=dialable)
+        options |= {"store": folder / "db", "transport": transport, "bootstrap": contacts}
+        stop, stopped = self._stops[name] = trio.Event(), trio.Event()
 
-    async def found(self, *guests, market=None):
-        """Leave Ann and these guests running."""
-        ann, is_volunteer = self.ann, self.ann in self.volunteers
-        opening = gb.start_market(ann.folder, market, listen=ann.address, autopilot=is_volunteer)
-        self.invitation = (await self.run(ann, opening)).invite(uses=3)
-        for guest in guests:
-            await self.join(guest)
+        async def record(events):
+            async for event in events:
+                self.events.setdefault(name, []).append(event)
 
-    async def join(self, machine, **options):
-        options.setdefault("autopilot", machine in self.volunteers)
-        return await self.run(machine, gb.join_market(self.invitation, machine.folder, **options))
+        async def run(task_status):
+            opening = gb.open_peer(self.genesis, key or folder / "key", **options)
+            async with opening as peer, peer.events() as events, trio.open_nursery() as nursery:
+                nursery.start_soon(record, events)
+                task_status.started(peer)
+                await stop.wait()
+                nursery.cancel_scope.cancel()
+            stopped.set()
 
-    async def join_without_inviter(self, machine, **options):
-        joining.ask_inviter = AsyncMock(side_effect=gb.Unreachable("away"))  # until the club closes
-        return await self.join(machine, **options)
+        return await self._nursery.start(run)
 
-    async def start(self, machine, **options):
-        options.setdefault("autopilot", machine in self.volunteers)
-        others = [other.address for other in self.machines if other.is_running]
-        return await self.run(machine, gb.open_folder(machine.folder, bootstrap=others, **options))
+    async def stop(self, *names):
+        for name in names:
+            stop, stopped = self._stops.pop(name)
+            stop.set()
+            await stopped.wait()
 
-    async def stop(self, *machines):
-        for machine in machines:
-            if machine.is_running:
-                await machine.process.stop()
+    def copy(self, name, to):
+        """Give the stopped machine ``to`` the files of another, and no others."""
+        shutil.rmtree(self.root / to, ignore_errors=True)
+        shutil.copytree(self.root / name, self.root / to)
 
-    def copy(self, machine, name):
-        """Return a plain copy of a folder."""
-        time.sleep(FILE_TICK_S)
-        return shutil.copytree(machine.folder, machine.folder.with_name(name))
+    def lose_store(self, name):
+        for path in (self.root / name).glob("db*"):
+            path.unlink()
+
+    def reboot(self):
+        """Empty the memory of all stopped machines."""
+        self.network._pens = SimulatedPens()
+
+    def seen(self, name, kind):
+        return [event for event in self.events.get(name, ()) if isinstance(event, kind)]
 
 
 @asynccontextmanager
-async def open_laptops(folder, kind=Laptops):
-    with without_sockets(random.Random(1)), trio.fail_after(900):
-        async with trio.open_nursery() as nursery:
-            club = kind(folder, nursery)
-            yield club
-            await club.stop(*club.machines)
+async def open_laptops(root, genesis=GENESIS):
+    async with trio.open_nursery() as nursery:
+        laptops = Laptops(root, nursery, genesis)
+        yield laptops
+        await laptops.stop(*laptops._stops)

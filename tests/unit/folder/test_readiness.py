@@ -2,7 +2,7 @@
 
 import pytest
 import trio
-from support.laptops import ORDER, open_laptops
+from support.hosted_laptops import ORDER, open_laptops
 from support.virtual_time import virtual_time
 
 import gossipbook as gb

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 import trio
-from support.laptops import ORDER as DEMO_ORDER
-from support.laptops import crossing, final_prices, open_laptops
+from support.hosted_laptops import ORDER as DEMO_ORDER
+from support.hosted_laptops import crossing, final_prices, open_laptops
 from support.lies import ORDER, Club, trade_at
 from support.recoveries import EARLY, HOST, LATE, club_that_misses_a_known_member, votes
 from support.repetition import repeated

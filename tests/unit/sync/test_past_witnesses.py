@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from support.laptops import Laptops, crossing, final_prices, open_laptops
+from support.hosted_laptops import Laptops, crossing, final_prices, open_laptops
 from support.protocol_driver import key
 from support.virtual_time import virtual_time
 
