@@ -80,6 +80,10 @@ GUARDS = {
 
 REGRESSIONS = [
     (
+        "1 guests, seed 261129461409: old_store ann, lose_store bob, restore_backup bob, "
+        "lose_store bob, start bob"
+    ),
+    (
         "1 guests, seed 146: stop bob, join eve, replace, stop eve, lose_store ann, start bob, "
         "start ann, start eve"
     ),

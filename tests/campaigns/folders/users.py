@@ -166,7 +166,7 @@ class Users:
             await self._restart(machine, "it cannot verify the other chain", deleting="store")
         elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
             await market.continue_network(machine)
-        elif "still waits" in said and is_stuck and self._have_linked(process, others):
+        elif "reached nobody" in said and is_stuck and self._have_linked(process, others):
             await self._accept_loss(machine, "its last entries reached nobody")
         elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")

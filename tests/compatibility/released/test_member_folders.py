@@ -101,7 +101,7 @@ def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> Non
 @virtual_time
 @each_release("autopilot.tar.gz")
 async def test_volunteers_resume_after_two_handovers(packed: Path, tmp_path: Path) -> None:
-    """Cat's folder is a mere copy, so it seals again without the past witnesses."""
+    """Unpacking copies the folders, so Cat accepts to go on without the absent members."""
     unpack_tar(packed, tmp_path)
     network, clock = gb.MemoryNetwork(seed=1), clock_from(LONG.timestamp())
     machines = {
@@ -112,6 +112,7 @@ async def test_volunteers_resume_after_two_handovers(packed: Path, tmp_path: Pat
     async def resume(name: str) -> gb.Peer:
         running = [machine.address for machine in machines.values() if machine.is_running]
         options = {"bootstrap": running, "clock": clock, "autopilot": name != "dan"}
+        options["accept_loss"] = name == "cat"
         process = Process(machines[name], network)
         await nursery.start(process.run, gb.open_folder(tmp_path / name, **options))
         assert process.peer.damage == ()
