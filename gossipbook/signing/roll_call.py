@@ -54,8 +54,8 @@ AWAITS_EVERY_MEMBER = (
 AWAITS_WITNESS = (
     "this key's store was lost, restored or copied, and other members may lack its latest orders. "
     "So it signs nothing until it has heard from {names}; have that sole witness run its peer, "
-    "and finish any recovery of its own. If it is gone for good, start this peer once with "
-    "--accept-loss (accept_loss=True), which may fork this key"
+    "and finish any recovery of its own. If it is gone for good, or if a router keeps it from "
+    "this peer, start once with --accept-loss (accept_loss=True), which may fork this key"
 )
 
 MAX_NAMES_IN_NOTICE = 10
