@@ -3,7 +3,10 @@
 Corrupt memory must not outlive a restart. So a segment that was cut from the live engine is matched
 once more before it is cached, and any doubt about the books discards the cache.
 
-Both that check and the encoding run in short steps, with pauses between them. The file is written
+A start matches the summary's live commands and all later ones. A closing peer leaves few of either,
+so that a job which runs briefly and often pays for no matching.
+
+The check and the encoding run in short steps, with pauses between them. The file is written
 in a thread of its own, so no ``submit`` waits for it. After a start from the cache, the same task
 restores the segments' excerpts, so that reads of a few old fills stay cheap.
 """
@@ -81,8 +84,8 @@ class CacheKeeper:
         self._scope.cancel()
         async with self._lock:
             await self._discard_if_in_doubt()
-            is_short = self._packer.unverified_count <= CLOSING_COMMANDS
-            if is_short and self._stale_count() >= self._packer.windows.kept:
+            if self._is_due_at_close():
+                await self._pace(self._packer.pack_spare())
                 await self._pace(self._packer.verify())
                 await self._write()
 
@@ -113,11 +116,20 @@ class CacheKeeper:
                 await in_thread(self._file.discard)
 
     def _stale_count(self) -> int:
-        """Return about how many commands the next start would have to match."""
-        return self._replica.applied_count - self._saved_count if self._packer.is_old else 0
+        """Return about how many commands the file lacks."""
+        return self._replica.applied_count - self._saved_count
+
+    def _is_due_at_close(self) -> bool:
+        """Return whether a new file would spare each start enough matching."""
+        packer, windows = self._packer, self._packer.windows
+        if not packer.is_old and self._replica.applied_count <= windows.uncached:
+            return False
+        if packer.unverified_count > CLOSING_COMMANDS:
+            return False
+        return max(self._stale_count(), packer.spare_count) >= windows.stale
 
     def _is_due(self) -> bool:
-        if trio.current_time() < self._write_s:
+        if trio.current_time() < self._write_s or not self._packer.is_old:
             return False
         packed_count, live_count = self._packer.command_counts()
         return self._stale_count() >= max(1, packed_count // STALE_SHARE, live_count)

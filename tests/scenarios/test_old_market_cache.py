@@ -18,6 +18,7 @@ from support.virtual_time import run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.peer.cache_keeper import WRITE_GAP_S
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.packed.packer import Packer
@@ -88,6 +89,24 @@ async def test_young_market_has_no_cache():
     async with ann() as peer:
         await trade(peer, 2)
     assert not CACHE.exists()
+
+
+@pytest.mark.parametrize("earlier_count", [15, 40, 70])
+@virtual_time
+async def test_short_visits_match_few_commands_at_any_age(earlier_count):
+    """The replica is young after 30 or 80 commands, and a running one would keep all 140 live."""
+    with tiny_windows(young=100, kept=50, per_kept=2, uncached=20, stale=4):
+        async with ann() as peer:
+            await trade(peer, earlier_count)
+        for _ in range(10):
+            with patch.object(
+                MatchingEngine, "apply", autospec=True, side_effect=MatchingEngine.apply
+            ) as apply:
+                async with ann() as peer:
+                    assert apply.call_count <= 4  # one entry that is kept, and one that is stale
+                    await trade(peer, 1)
+            await trio.sleep(100)
+    assert len(peer.trades("TEA")) == earlier_count + 10
 
 
 @virtual_time

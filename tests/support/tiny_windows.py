@@ -39,10 +39,13 @@ TINY = windows.Windows(
     decoded=32,
     sparse=2,
     store_bytes=0,
+    uncached=6,
+    stale=3,
 )
 
 SMALLEST = {"young": 0, "in_place": 1, "kept": 1, "segment": 1, "step": 1, "chunk": 1, "tidy": 1}
 SMALLEST |= {"recent_ms": 0, "recent_bytes": 0, "in_flight_ms": 0, "decoded": 1, "page_entries": 2}
+SMALLEST |= {"stale": 1}
 """Changes of ``TINY`` with which even a history of three orders is packed."""
 ROOMY = {"young": 24, "in_place": 24, "kept": 8, "least_kept": 2, "segment": 16, "per_resting": 1}
 ROOMY |= {"step": 8, "chunk": 8, "tidy": 8, "recent_ms": 5_000, "sparse": 4, "page_entries": 8}

@@ -55,26 +55,30 @@ class PackedHistory(MarketHistory):
 
     def packable_position(self, local_ms: int, *, market_count: int) -> int | None:
         """Return the position up to which to pack the live engine; None if that is not due yet."""
-        live, windows = self.live, self.segments.windows
-        order, first, end = live.order, live.engine.first_position, live.engine.position
+        windows, order, end = self.segments.windows, self.live.order, self.live.engine.position
         least = max(windows.least_kept, windows.kept // market_count)
-
-        def size_for(kept: int) -> int:
-            return max(1, windows.per_resting * first, windows.per_kept * kept)
 
         def count_within(period_ms: int) -> int:
             key = hlc_at(max(0, local_ms - period_ms)), PeerId(b""), 0
             return end - order.position_of(key, end=end)
 
-        if order.has_changed or end - first < size_for(least) + least:
+        if self.position_keeping(least) is None:
             return None
-        kept = max(
-            least,
-            min(windows.kept, count_within(windows.recent_ms)),
-            min(2 * windows.kept, count_within(windows.in_flight_ms)),
-        )
-        position = order.entry_start(end - kept)
-        return position if position - first >= size_for(kept) else None
+        recent_count = min(windows.kept, count_within(windows.recent_ms))
+        in_flight_count = min(2 * windows.kept, count_within(windows.in_flight_ms))
+        return self.position_keeping(max(least, recent_count, in_flight_count))
+
+    def position_keeping(self, kept: int) -> int | None:
+        """Return the position up to which to pack, so that this many commands stay in the live
+        engine; None if the segment would be too short, or entries are pending.
+        """
+        live, windows = self.live, self.segments.windows
+        first, end = live.engine.first_position, live.engine.position
+        size = max(1, windows.per_resting * first, windows.per_kept * kept)
+        if end - first < size + kept or live.order.has_changed:
+            return None
+        position = live.order.entry_start(end - kept)
+        return position if position - first >= size else None
 
     def pack(self, position: int, *, watched: bool) -> Update | None:
         """Make a segment of the live commands before ``position``. No entries may be pending.

@@ -221,7 +221,7 @@ class Packer:
         for late in list(self._waiting):
             updates += self._replay(late, moment, at_once=at_once or self._holds_own_entries(late))
         visited, self._to_visit = self._to_visit, {}
-        updates += [self._pack(self._markets[index], moment) for index in visited]
+        updates += [self._pack_if_due(self._markets[index], moment) for index in visited]
         return [update for update in updates if update is not None]
 
     def _holds_own_entries(self, late: LateChanges) -> bool:
@@ -278,19 +278,39 @@ class Packer:
         if is_deep:
             self._deferrals.on_step(late.live, is_last=True)
         self._on_replayed(late.live)
-        return [update, self._pack(late, moment)]
+        return [update, self._pack_if_due(late, moment)]
 
-    def _pack(self, late: LateChanges, moment: Moment) -> Update | None:
-        history = late.history
-        position = history.packable_position(moment.local_ms, market_count=len(self._markets))
+    def _pack_if_due(self, late: LateChanges, moment: Moment) -> Update | None:
+        position = late.history.packable_position(moment.local_ms, market_count=len(self._markets))
+        return self._pack(late, position, watched=moment.watched)
+
+    def _pack(self, late: LateChanges, position: int | None, *, watched: bool) -> Update | None:
         if position is None or late.is_replaying:
             return None
         try:
-            return history.pack(position, watched=moment.watched)
+            return late.history.pack(position, watched=watched)
         except Exception as error:
-            return self._guard.recover(late.live, error, watched=moment.watched)
+            return self._guard.recover(late.live, error, watched=watched)
 
     # ---------------------------------------------------------------- summaries
+
+    @property
+    def spare_count(self) -> int:
+        """The number of live commands that ``pack_spare`` would pack."""
+        return sum(
+            position - late.live.engine.first_position
+            for late in self._markets
+            if (position := late.history.position_keeping(self.windows.least_kept)) is not None
+        )
+
+    def pack_spare(self) -> Iterator[None]:
+        """Pack what the markets of a closed peer keep for late orders, since each start would match
+        that again. Yields after each market.
+        """
+        self.is_old = True
+        for late in self._markets:
+            self._pack(late, late.history.position_keeping(self.windows.least_kept), watched=False)
+            yield
 
     def command_counts(self) -> tuple[int, int]:
         """Return the number of commands in segments, and that in live engines."""

@@ -41,6 +41,10 @@ class Windows(NamedTuple):
     """A segment has an excerpt of whatever occurs at most once in this many commands."""
     store_bytes: int = 1_048_576
     """A larger store is packed while it is read."""
+    uncached: int = 1_024
+    """A young replica has no summary until it has applied more commands than this."""
+    stale: int = 256
+    """A closing peer renews its summary if that spares a start this many commands."""
 
 
 CURRENT = Windows()
