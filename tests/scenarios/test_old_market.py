@@ -166,6 +166,53 @@ async def test_own_order_trades_during_a_replay_without_completing_it():
         assert is_replaying(ann)
 
 
+@asynccontextmanager
+async def order_overtaken_during_its_write():
+    """Yield Ann's peer and a function that submits a bid. While her store writes that, Bob's newer
+    trades arrive, and she packs them.
+    """
+
+    async def submit():
+        nursery.start_soon(trade, bob, TRADES)
+        return await ann.submit(limit("buy", 1))
+
+    network, store = gb.MemoryNetwork(), gb.MemoryStore(write_s=TRADES + 5)
+    async with (
+        open_named("ann", network, store=store) as ann,
+        open_named("bob", network, bootstrap=["ann"]) as bob,
+        trio.open_nursery() as nursery,
+    ):
+        await gb.wait_until_equal([ann, bob])
+        yield ann, submit
+
+
+async def test_submit_waits_for_the_steps_of_a_replay_that_its_order_needs():
+    async def submit_and_read():
+        states.append(ann.order((await submit()).order_id).state)
+
+    states = []
+    async with order_overtaken_during_its_write() as (ann, submit), trio.open_nursery() as nursery:
+        nursery.start_soon(submit_and_read)
+        async with replay_held_at(ann):
+            await trio.sleep(WHILE_S)
+            assert is_replaying(ann) and not states
+    assert states == ["open"]
+
+
+async def test_submit_that_is_cancelled_during_that_replay_returns_its_receipt():
+    async def submit_until_cancelled():
+        with scope:
+            receipts.append(await submit())
+
+    receipts, scope = [], trio.CancelScope()
+    async with order_overtaken_during_its_write() as (ann, submit), trio.open_nursery() as nursery:
+        nursery.start_soon(submit_until_cancelled)
+        async with replay_held_at(ann):
+            scope.cancel()
+            await trio.sleep(WHILE_S)
+            assert is_replaying(ann) and len(receipts) == 1
+
+
 WAITS = {
     "cancel_orders": lambda ann, bob: ann.cancel_orders(),
     "wait_until_caught_up": lambda ann, bob: ann.wait_until_caught_up(),

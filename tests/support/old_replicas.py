@@ -25,11 +25,13 @@ class OldReplica:
     is its peer, and the ``bot`` is another author.
     """
 
-    def __init__(self, genesis: gb.Genesis = GENESIS) -> None:
+    def __init__(
+        self, genesis: gb.Genesis = GENESIS, settings: gb.ReplicaSettings | None = None
+    ) -> None:
         self.genesis = genesis
         self.symbol = genesis.markets[0].symbol
         self.owner, self.bot = TestAuthor(1, genesis), TestAuthor(2, genesis)
-        self.replica = Replica(genesis, owner=self.owner.author, packs=True)
+        self.replica = Replica(genesis, settings, owner=self.owner.author, packs=True)
         self.replica.watched = True
         self.packer = self.replica.packer
         self.elapsed_ms = 0

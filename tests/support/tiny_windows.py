@@ -25,6 +25,7 @@ from gossipbook.storage.sqlite.cache_file import CacheFile
 TINY = windows.Windows(
     young=8,
     in_place=8,
+    market=0,
     kept=3,
     least_kept=1,
     segment=4,

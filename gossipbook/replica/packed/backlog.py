@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple
 
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.merge import log_of
 from gossipbook.log_ids import LogId, located
@@ -34,6 +35,8 @@ class Backlog:
         self.row_count = 0
         self.first_seqs: dict[LogId, int] = {}
         """The seq of each log's first row."""
+        self.keys: set[PeerId] = set()
+        """The keys of those logs."""
         self.voids: dict[LogId, MergeKey] = {}
         """The key of each log's first void entry. Without seals, none becomes valid again."""
         self.mark: MergeKey | None = None
@@ -54,6 +57,7 @@ class Backlog:
         self.chunks.append(chunk)
         self.row_count += chunk.row_count
         self.first_seqs.setdefault(author, seq)
+        self.keys.add(key)
         self.mark = min(self.mark or chunk.first, chunk.first)
 
     def void(self, key: MergeKey) -> None:

@@ -7,11 +7,12 @@ change passes the packer before and after the live markets apply it::
                             '-------> backlog --> deferred? --> replay, step by step --> swap
 
 A backlog waits like any deep replay (``replica/deferrals.py``), and counts as deferred until
-its swap.
+its swap. A limit on work belongs to a step: what one market takes of it, the others lack.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import NamedTuple
 
 from gossipbook.identity import PeerId
@@ -24,12 +25,12 @@ from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
 from gossipbook.replica.engine_guard import EngineGuard
-from gossipbook.replica.market import CorruptHistory, MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.market import NEVER, CorruptHistory, MarketReplica, Update
 from gossipbook.replica.packed import windows
 from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.from_logs import fill_backlogs
 from gossipbook.replica.packed.history import PackedHistory
-from gossipbook.replica.packed.late_changes import LateChanges
+from gossipbook.replica.packed.late_changes import LateChanges, Room
 from gossipbook.replica.packed.reads import DecodedSegments
 from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
 from gossipbook.replica.packed.repair import repair
@@ -39,6 +40,12 @@ from gossipbook.replica.revisions.market_table import MarketTable
 
 TIDIED_MARKETS = 4
 """The number of markets that each tidying visits in rotation, to pack those that are quiet now."""
+
+US_PER_WORK = 12
+MAX_EXTRA_STEPS = 12
+"""A step grows with the time since the previous one, so that replays get about a quarter of an
+event loop that other tasks block. It grows by this many usual steps at most.
+"""
 
 
 class Moment(NamedTuple):
@@ -62,8 +69,8 @@ class Packer:
         delivery: DeliveryQueue,
         deferrals: Deferrals,
         guard: EngineGuard,
-        settings: ReplicaSettings,
         owner: PeerId | None,
+        own_log: Callable[[], LogId],
         is_watched: Callable[[], bool],
         on_replayed: Callable[[MarketReplica], None],
     ) -> None:
@@ -73,8 +80,8 @@ class Packer:
         self._delivery = delivery
         self._deferrals = deferrals
         self._guard = guard
-        self._settings = settings
         self._owner = owner
+        self._own_log = own_log
         self._is_watched = is_watched
         self._on_replayed = on_replayed
         self.windows = windows.CURRENT
@@ -102,7 +109,7 @@ class Packer:
     def add_market(self, live: MarketReplica) -> PackedHistory:
         """Return the history of the replica's next market."""
         history = PackedHistory(live, self._no_segments(live), self._decoded, self._repair_for_read)
-        self._markets.append(LateChanges(history, free_undo=self._settings.free_undo))
+        self._markets.append(LateChanges(history))
         return history
 
     def late_changes(self, live: MarketReplica) -> LateChanges:
@@ -145,7 +152,9 @@ class Packer:
         self.is_old |= max(commands, entries) > self.windows.young
         if not self.is_old:
             return
-        self.set_aside(dirty, local_ms)
+        for index in dirty:  # this matches nothing, so each market has all the room
+            self._set_aside(self._markets[index], local_ms)
+            self._to_visit[index] = None
         below_hlc = hlc_at(max(0, local_ms - self.windows.recent_ms))
         for author in list(self.growing):
             log, limit = self._logs[author], self._delivery.applied_length(author)
@@ -167,27 +176,30 @@ class Packer:
             self._note(late)
 
     def set_aside(self, dirty: Iterable[int], local_ms: int, *, at_once: bool = False) -> None:
-        """Leave only those changes pending that these markets can apply in place. With ``at_once``,
-        no entry needs to bypass a backlog, since its replay follows in the same step.
+        """Leave only those changes pending that one step can apply in place. The markets with the
+        least work come first. With ``at_once``, the step has no limit, and no entry needs to bypass
+        a backlog, since its replay follows.
         """
-        for index in dirty:
-            late = self._markets[index]
-            if at_once and not late.fits_in_place():
+        room = Room(self.windows.in_place)
+        for late in sorted(map(self._markets.__getitem__, dirty), key=attrgetter("work_in_place")):
+            if not at_once:
+                self._set_aside(late, local_ms, room)
+            elif late.work_in_place > self.windows.in_place:
                 late.set_all_aside()
-            self._set_aside(late, local_ms)
-            self._to_visit[index] = None
+                self._note(late)
+            self._to_visit[late.live.index] = None
 
-    def _set_aside(self, late: LateChanges, local_ms: int) -> None:
-        late.set_aside(self._deferrals.writer, local_ms)
+    def _set_aside(self, late: LateChanges, local_ms: int, room: Room | None = None) -> None:
+        room, writer = room or Room(self.windows.in_place), self._deferrals.writer
+        late.set_aside(room, writer=writer, own_log=self._own_log(), local_ms=local_ms)
         self._note(late)
 
     def _note(self, late: LateChanges) -> None:
         if late.is_waiting:
             self._waiting[late] = None
-            self._deferrals.continue_wait(late.live, late)
         elif late in self._waiting:
             del self._waiting[late]
-            self._deferrals.on_applied(late)
+            self._deferrals.on_applied(late.live)
 
     # ---------------------------------------------------------------- replays
 
@@ -198,7 +210,7 @@ class Packer:
 
     @property
     def is_replaying(self) -> bool:
-        return any(late.is_replaying for late in self._waiting)
+        return self._next_replaying() is not None
 
     def is_replaying_since(self, began_us: int) -> bool:
         """Return whether a replay is running that had begun by this time."""
@@ -208,60 +220,89 @@ class Packer:
         """Return whether a book may still have void entries of this author."""
         return any(author in late.backlog.voids for late in self._waiting)
 
+    def may_set_aside(self, indices: Iterable[int]) -> bool:
+        """Return whether this process's pending entries in these markets may need a replay."""
+        markets = map(self._markets.__getitem__, indices)
+        return bool(self._waiting) or any(late.work_in_place == NEVER for late in markets)
+
+    @property
+    def holds_own_entries(self) -> bool:
+        """Whether entries of the writer are in a backlog, as after a recovery."""
+        return any(map(self._is_urgent, self._waiting))
+
+    def _is_urgent(self, late: LateChanges) -> bool:
+        """Return whether a replay must not be deferred, since ``submit`` waits for it."""
+        return self._deferrals.writer in late.backlog.keys
+
     def due_times_us(self) -> list[int]:
         """Return the times at which ``follow`` may have something to do."""
         idle = [late for late in self._waiting if not late.is_replaying]
-        return [0] if self._repairs else [*map(self._deferrals.due_us, idle)]
+        if self._repairs or any(map(self._is_urgent, idle)):
+            return [0]
+        return [self._deferrals.due_us(late.live) for late in idle]
 
     def follow(self, moment: Moment, *, at_once: bool) -> list[Update]:
-        """Begin the replays that need not wait, and pack the markets that are due. With
-        ``at_once``, complete all replays. Call this after the live markets have applied entries.
+        """Begin the replays that need not wait, complete the short ones, and pack the markets that
+        are due. With ``at_once``, complete all replays. Call this after the live markets have
+        applied entries.
         """
         updates, self._repairs = self._repairs, []
+        room = Room(self.windows.in_place)
         for late in list(self._waiting):
-            updates += self._replay(late, moment, at_once=at_once or self._holds_own_entries(late))
-        visited, self._to_visit = self._to_visit, {}
-        updates += [self._pack_if_due(self._markets[index], moment) for index in visited]
+            updates += self._replay(late, moment, room, at_once=at_once)
+        room = Room(NEVER if at_once else self.windows.in_place)
+        for index in list(self._to_visit):
+            if room.left <= 0:
+                break
+            del self._to_visit[index]
+            updates.append(self._pack_if_due(self._markets[index], moment, room))
         return [update for update in updates if update is not None]
 
-    def _holds_own_entries(self, late: LateChanges) -> bool:
-        """Return whether a backlog has entries that must never wait, as after a recovery."""
-        return any(key_of_log(log) == self._deferrals.writer for log in late.backlog.first_seqs)
-
     def step(self, moment: Moment) -> list[Update]:
-        """Advance one running replay by a short step. The markets take turns."""
-        late = next((late for late in self._waiting if late.is_replaying), None)
-        if late is None:
+        """Advance the running replays by one short step. The markets take turns."""
+        if (late := self._next_replaying()) is None:
             return []
-        self._waiting[late] = self._waiting.pop(late)
-        return [update for update in self._step(late, moment) if update is not None]
+        waited_us = max(0, moment.now_us - max(self._stepped_us, late.began_us))
+        self._stepped_us, step = moment.now_us, self.windows.step
+        room = Room(step + min(waited_us // US_PER_WORK, MAX_EXTRA_STEPS * step))
+        updates: list[Update | None] = []
+        while late is not None and room.left > 0:
+            self._waiting[late] = self._waiting.pop(late)
+            updates += self._step(late, moment, room)
+            late = self._next_replaying()
+        return [update for update in updates if update is not None]
 
-    def _replay(self, late: LateChanges, moment: Moment, *, at_once: bool) -> list[Update | None]:
+    def _next_replaying(self) -> LateChanges | None:
+        return next((late for late in self._waiting if late.is_replaying), None)
+
+    def _replay(
+        self, late: LateChanges, moment: Moment, room: Room, *, at_once: bool
+    ) -> list[Update | None]:
         updates: list[Update | None] = []
         while late.is_waiting:
             is_short = False
             if not late.is_replaying:
-                if not at_once and self._deferrals.defer(late, moment.now_us):
+                may_wait = not (at_once or self._is_urgent(late))
+                if may_wait and self._deferrals.defer(late.live, moment.now_us):
                     break
-                self._deferrals.hold(late, moment.now_us)
-                is_short = late.begin(moment.now_us, watched=moment.watched)
+                self._deferrals.hold(late.live, moment.now_us)
+                is_short = room.take(late.begin(moment.now_us, watched=moment.watched))
             if not (at_once or is_short):
                 break
             while late.is_replaying:
-                updates += self._step(late, moment)
+                updates += self._step(late, moment, Room(self.windows.step))
                 if self.between_steps is not None:
                     self.between_steps()
         return updates
 
-    def _step(self, late: LateChanges, moment: Moment) -> list[Update | None]:
+    def _step(self, late: LateChanges, moment: Moment, room: Room) -> list[Update | None]:
+        live = late.live
         self._set_aside(late, moment.local_ms)
-        is_deep = late.needs_deep_replay
+        is_deep = live.needs_deep_replay
         if is_deep:
-            self._deferrals.on_step(late.live, is_last=False)
-        waited_us = moment.now_us - max(self._stepped_us, late.began_us)
-        self._stepped_us = moment.now_us
+            self._deferrals.on_step(live, is_last=False)
         try:
-            if not late.advance(waited_us, watched=moment.watched):
+            if not late.advance(room, watched=moment.watched):
                 return []
             self._set_aside(late, moment.local_ms)
             update = late.swap(watched=moment.watched, record_from=moment.record_from)
@@ -269,19 +310,23 @@ class Packer:
             if late.has_failed:
                 raise  # a bug rather than corrupt memory
             late.has_failed = True
-            self._guard.record(late.live, error)
-            return [self._rebuild(late.live)]
-        self._deferrals.on_applied(late)
+            self._guard.record(live, error)
+            room.left = 0
+            return [self._rebuild(live)]
+        room.left -= self.windows.market + live.engine.position
+        self._deferrals.on_applied(live)
         self._note(late)
         if late.is_waiting:
-            self._deferrals.hold(late, late.began_us)
+            self._deferrals.hold(live, late.began_us)
         if is_deep:
-            self._deferrals.on_step(late.live, is_last=True)
-        self._on_replayed(late.live)
-        return [update, self._pack_if_due(late, moment)]
+            self._deferrals.on_step(live, is_last=True)
+        self._on_replayed(live)
+        return [update, self._pack_if_due(late, moment, room)]
 
-    def _pack_if_due(self, late: LateChanges, moment: Moment) -> Update | None:
+    def _pack_if_due(self, late: LateChanges, moment: Moment, room: Room) -> Update | None:
         position = late.history.packable_position(moment.local_ms, market_count=len(self._markets))
+        if position is not None and not late.is_replaying:
+            room.left -= self.windows.market + position
         return self._pack(late, position, watched=moment.watched)
 
     def _pack(self, late: LateChanges, position: int | None, *, watched: bool) -> Update | None:

@@ -97,14 +97,12 @@ class Replay:
         self._reader = BacklogReader(backlog, spare_count=self.size + backlog.row_count)
         self._steps = self._run(kept_count)
 
-    def advance(self, work: int) -> bool:
-        """Do about this much work, and return whether the replay is ready for ``swap``."""
+    def advance(self, work: int) -> int:
+        """Do about this much work, and return the rest. Some is left only if ``swap`` is next."""
         for spent in self._steps:
-            if spent is None:
-                return True
-            if (work := work - spent) <= 0:
+            if spent is None or (work := work - spent) <= 0:
                 break
-        return False
+        return work
 
     def _run(self, kept_count: int) -> Iterator[int | None]:
         """Yield the work of each step, and None whenever the replay is ready."""

@@ -9,7 +9,11 @@ class Windows(NamedTuple):
     young: int = 8_192
     """A replica packs nothing until it has had more commands or entries than this."""
     in_place: int = 4_096
-    """The most that one step rolls back and applies in a live engine."""
+    """The most that one step rolls back and applies in the live engines of all markets. Short
+    replays have this much room in a step too, and so has packing.
+    """
+    market: int = 128
+    """The work of replaying or packing a market, besides its commands and resting orders."""
     kept: int = 1_024
     """What the live engine of a busy market keeps, so that slightly late orders stay cheap."""
     least_kept: int = 16

@@ -2,7 +2,7 @@
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
-from support.old_replicas import OldReplica, counting_segment_decodes
+from support.old_replicas import PACE_MS, OldReplica, counting_segment_decodes
 from support.tiny_windows import TINY, tiny_windows
 
 import gossipbook as gb
@@ -77,23 +77,112 @@ def test_short_replay_does_not_wait_for_a_long_one(old):
     assert old.packer.is_replaying and old.replica.queries.book("AAA").orders == ()
 
 
-def test_own_entry_never_waits_for_a_replay(old):
+SYMBOLS = [f"M{number}" for number in range(6)]
+
+
+def many_markets(pairs):
+    """Return a replica whose markets each have this many trades."""
+    old = OldReplica(gb.Genesis("many", [*map(gb.Market, SYMBOLS)], start=START_MS))
+    for _ in range(pairs):
+        for market in range(len(SYMBOLS)):
+            old.trade(1, market=market)
+    return old
+
+
+def late_bids(old):
+    bids = [buy(100, market=market) for market in range(len(SYMBOLS))]
+    return TestAuthor(3, old.genesis).write(*bids, hlc=at(1))
+
+
+def early_fork(old):
+    return old.bot.branch(0).write(buy(7), hlc=at(1))
+
+
+@pytest.mark.parametrize("kept", [1, 100], ids=["packed", "live"])
+@pytest.mark.parametrize("change", [late_bids, early_fork])
+def test_markets_share_the_work_of_a_step(change, kept):
+    """Each market has six commands, so a step has room for one market of each kind of replay."""
+    with tiny_windows(least_kept=kept):
+        old = many_markets(3)
+    old.updates.clear()
+    old.receive(change(old))
+    assert 1 <= len(old.updates) <= 2
+    old.step_to_swap()
+    assert sorted(update.market for update in old.updates) == SYMBOLS
+    for symbol in SYMBOLS:
+        assert old.replica.queries.book(symbol).root == old.model(symbol).root()
+
+
+def test_new_order_gets_room_before_late_ones():
+    with tiny_windows(least_kept=100, in_place=7):
+        old = many_markets(3)
+    late = TestAuthor(3, old.genesis).write(buy(100), buy(100, market=1), hlc=at(1))
+    old.receive(late, old.bot.write(buy(1, market=5), hlc=at(old.elapsed_ms + 1)))
+    assert old.replica.market("M5").backlog is None and old.replica.queries.book("M5").orders
+
+
+def test_step_that_has_waited_long_completes_several_short_replays():
+    with tiny_windows(in_place=1):
+        old = many_markets(3)
+    old.receive(late_bids(old))
+    old.updates.clear()
+    old.elapsed_ms += 1_000
+    old.step()
+    assert len(old.updates) > 1
+
+
+def test_markets_that_are_due_together_are_packed_in_several_steps(counts):
+    with tiny_windows(young=0, least_kept=2, per_kept=2, in_place=len(SYMBOLS)):
+        old = OldReplica(gb.Genesis("many", [*map(gb.Market, SYMBOLS)], start=START_MS))
+    for _ in range(6):
+        old.write(old.bot, *[buy(1, market=market) for market in range(len(SYMBOLS))])
+    assert counts["packings"] == 2
+    old.apply()
+    old.apply()
+    assert counts["packings"] == 6
+
+
+def test_own_entry_bypasses_a_running_replay_at_any_depth():
+    with tiny_windows(kept=12, least_kept=12):
+        old = OldReplica(settings=gb.ReplicaSettings(free_undo=1))
+    old.trade(20)
     old.replica.deferrals.writer = old.owner.author
-    old.receive(old.owner.write(buy(100), hlc=at(1)))
-    assert not old.replica.has_pending_work
+    old.receive(TestAuthor(3).write(buy(100), hlc=at(1)))
+    own = old.owner.write(buy(1), hlc=at(old.elapsed_ms - 10 * PACE_MS))
+    old.receive(own)
+    assert old.packer.is_replaying and old.history.status_of((own.author, 0, 0)).state == "open"
+    old.step_to_swap()
     old.check()
 
 
-def test_recovered_own_log_leaves_a_deferred_backlog_once_the_peer_may_sign(old):
+def test_recovered_own_log_is_replayed_in_steps_and_undeferred_once_the_peer_may_sign():
+    old = OldReplica(settings=gb.ReplicaSettings(free_undo=0))
+    old.trade(20)
     old.replica.deferrals.await_download(1 << 60)
     old.replica.market(old.symbol).extend_pause(1 << 60)
-    old.replica.packer._markets[0]._free_undo = 0
     old.receive(old.owner.write(buy(100), hlc=at(1)))
     assert old.replica.has_pending_work and not old.packer.is_replaying
     old.replica.deferrals.writer = old.owner.author
+    assert old.replica.next_apply_us() == 0
     old.apply()
+    assert old.step_to_swap() > 10
     assert not old.replica.has_pending_work
     old.check()
+
+
+def test_wait_of_pending_entries_goes_on_in_the_backlog():
+    with tiny_windows(kept=6, least_kept=6):
+        old = OldReplica(settings=gb.ReplicaSettings(free_undo=0))
+    old.trade(20)
+    old.replica.market(old.symbol).extend_pause(1 << 60)
+    old.receive(TestAuthor(3).write(buy(100), hlc=at(old.elapsed_ms - PACE_MS - 1)))
+    assert old.history.live.backlog is None
+    deferred_us = old.now_ms * 1_000
+    old.elapsed_ms += PACE_MS
+    old.receive(TestAuthor(4).write(buy(100), hlc=at(1)))
+    old.trade(1)
+    assert old.history.live.backlog.waiting_count == 2
+    assert old.replica.deferrals.has_any(deferred_us)
 
 
 def test_replica_with_witnesses_does_not_pack():
