@@ -8,7 +8,7 @@ an entry takes little more than its payload and signature.
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import accumulate
 from operator import add, attrgetter
@@ -23,7 +23,7 @@ from gossipbook.log.entry import (
     Entry,
     EntryId,
     pack_dependencies,
-    restore_entry,
+    restore_entries,
 )
 from gossipbook.log_ids import LogId, numbered
 
@@ -84,11 +84,16 @@ class Page(NamedTuple):
             checksum=crc32(items, self.checksum),
         )
 
-    def fields(self) -> Iterator[tuple[int, int, list[Any]]]:
-        """Yield the seq, effective timestamp and five fields of each entry."""
+    def items(self) -> list[Any]:
+        """Return the five fields of each entry, in one list."""
         if not self.is_intact:  # a wrong id would look like a fork
             raise AssertionError("a log is corrupt in memory; restart the peer from its store")
-        fields, hlc = cbor2.loads(b"\x9f" + self.body + b"\xff"), self.first_hlc - 1
+        items: list[Any] = cbor2.loads(b"\x9f" + self.body + b"\xff")
+        return items
+
+    def fields(self) -> Iterator[tuple[int, int, list[Any]]]:
+        """Yield the seq, effective timestamp and five fields of each entry."""
+        fields, hlc = self.items(), self.first_hlc - 1
         for seq, at in enumerate(range(0, len(fields), _FIELDS), self.first):
             hlc = max(fields[at], hlc + 1)
             yield seq, hlc, fields[at : at + _FIELDS]
@@ -199,8 +204,8 @@ class PagedEntries(Sequence[Entry]):
         page = self.pages[self._number_of(at)]
         return self._decode(page)[at - page.first]
 
-    def append(self, entry: Entry) -> None:
-        self.recent.append(entry)
+    def extend(self, entries: Iterable[Entry]) -> None:
+        self.recent += entries
 
     def pack(self, end: int) -> list[Entry]:
         """Pack the recent entries below seq ``end``, and return them."""
@@ -270,10 +275,9 @@ class PagedEntries(Sequence[Entry]):
 
 @lru_cache(DECODED_PAGES)
 def _entries_of(page: Page, author: LogId, network_id: bytes) -> list[Entry]:
-    entries, prev = [], page.prev
-    for seq, effective_hlc, fields in page.fields():
-        entry = restore_entry(network_id, author, seq, prev, *fields)
-        entry.merge_key = effective_hlc, *numbered(author, seq)
-        entries.append(entry)
-        prev = entry.id
+    entries = restore_entries(network_id, author, page.first, page.prev, page.items())
+    hlc = page.first_hlc - 1
+    for entry in entries:
+        hlc = max(entry.hlc, hlc + 1)
+        entry.merge_key = hlc, *numbered(author, entry.seq)
     return entries

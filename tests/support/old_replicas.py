@@ -138,5 +138,5 @@ def counting_segment_decodes() -> Iterator[Mock]:
 def counting_page_decodes() -> Iterator[Mock]:
     """Count decoded pages, beginning with an empty cache."""
     pages._entries_of.cache_clear()
-    with patch.object(pages.Page, "fields", autospec=True, side_effect=pages.Page.fields) as fields:
-        yield fields
+    with patch.object(pages.Page, "items", autospec=True, side_effect=pages.Page.items) as items:
+        yield items

@@ -101,6 +101,14 @@ def test_held_back_log_gets_no_gap_beyond_the_budget():
     assert sum(log.waiting_count for log in replica.logs.values()) == MAX_HOLDING_LOGS
 
 
+@pytest.mark.parametrize("is_held", [False, True], ids=["future-dated", "after a held entry"])
+def test_run_that_continues_its_log_does_not_get_around_the_budget(is_held):
+    replica, liar = Replica(GENESIS), TestAuthor(1)
+    add(replica, liar.write(hlc=FUTURE if is_held else at(1)))
+    add(replica, *[liar.write(hlc=at(2) if is_held else FUTURE, payload=JUNK) for _ in range(70)])
+    assert kept_bytes(replica) < MAX_HELD_BYTES + 2 * len(JUNK)
+
+
 def test_budget_is_free_again_once_the_entries_are_due():
     replica, author = Replica(GENESIS), TestAuthor(1)
     add(replica, *[author.further(number).write(hlc=FUTURE) for number in range(50)])
