@@ -149,8 +149,9 @@ def test_download_ends_with_the_entries_from_before_it_began(peer):
     assert peer.matched == 41
 
 
-def test_endless_download_defers_a_replay_for_a_millisecond_per_step(peer):
-    for _ in range(14):
+def test_endless_download_defers_a_replay_for_a_millisecond_per_step_and_entry(peer):
+    """The 1,500 steps, 40 entries and 12 more in each round of 0.1 s add up to 1.74 s."""
+    for _ in range(17):
         assert peer.matched == 0
         peer.claim(SOURCE, 10**6)
         peer.send(peer.old, 12)

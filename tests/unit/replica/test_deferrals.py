@@ -104,9 +104,19 @@ def test_final_read_changes_no_outcome_while_a_seal_awaits_its_replay():
     assert add(replica) == [] and replica.book_root() != root
 
 
-@pytest.mark.parametrize(("entry_count", "wait_us"), [(1, 2_000), (3, 3_000), (30, 5_000)])
+def test_quick_download_is_matched_once_although_it_began_with_a_short_rollback():
+    """The five steps to roll back earn 5 ms, and each waiting entry another."""
+    (replica, _), author = with_deferred_entry(), TestAuthor(3)
+    for now_us in range(1_000, 50_000, 1_000):
+        replica.add([author.write(buy(1), hlc=at(60))], local_ms=LATER_MS)
+        assert not replica.apply_pending(now_us=now_us, local_ms=LATER_MS)
+    assert not replica.apply_pending(now_us=54_999, local_ms=LATER_MS)
+    assert replica.apply_pending(now_us=55_000, local_ms=LATER_MS)
+
+
+@pytest.mark.parametrize(("entry_count", "wait_us"), [(1, 2_000), (3, 3_000), (30, 7_000)])
 def test_only_a_fast_download_outlasts_the_longest_wait(entry_count, wait_us, monkeypatch):
-    """Each entry earns a millisecond, up to one for each of the five steps to roll back."""
+    """Each entry earns a millisecond, up to the longest wait and one for each of five steps."""
     monkeypatch.setattr(deferrals, "MAX_WAIT_US", 2_000)
     (replica, _), author = with_deferred_entry(), TestAuthor(3)
     add(replica, *[author.write(buy(1), hlc=at(60)) for _ in range(entry_count - 1)])
