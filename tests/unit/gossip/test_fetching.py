@@ -8,8 +8,10 @@ from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verif
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
 from gossipbook.identity import PeerId
+from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
+from gossipbook.overlay.flow_control import MIN_WINDOW_BYTES
 from gossipbook.overlay.pings import Ping, Pong
 
 AUTHOR = PeerId(b"a" * 32)
@@ -63,6 +65,18 @@ def test_link_that_responds_faster_is_asked_for_more_entries():
         return sum(count for request in requests for _, _, count in request.ranges)
 
     assert requested_after(1_000) > requested_after(100_000) > 0
+
+
+def test_requests_for_one_log_fit_its_buffer_whichever_response_is_late():
+    assert CONFIG.chunk_entries * (CONFIG.fetches_per_author - 1) <= MAX_WAITING
+
+
+def test_link_that_never_delivers_is_asked_for_no_more_than_the_least_window():
+    peer, author = Peer(), TestAuthor(9)
+    peer.protocol.replica.add([entry := author.write()], local_ms=peer.protocol.local_ms)
+    requests = sent_messages(announce(peer, 1, author.author, 10**6), GetEntries)
+    count = sum(count for request in requests for _, _, count in request.ranges)
+    assert count == 1 + MIN_WINDOW_BYTES // entry.size_bytes < CONFIG.chunk_entries
 
 
 def with_report_and_greater_presumption():
