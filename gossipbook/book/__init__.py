@@ -15,5 +15,5 @@ Modules, in reading order::
     what a rollback changes   journal.py, tentative.py, undone.py, differences.py, rollbacks.py
     Merkle roots              digest.py, book_trees.py, account_tree.py, scrubber.py
     checkpoints               checkpointed_state.py, snapshot.py, carry_over.py
-    replay in bounded memory  handoff.py, streaming.py
+    replay in bounded memory  handoff.py, export.py, streaming.py
 """

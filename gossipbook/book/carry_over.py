@@ -84,6 +84,9 @@ class InitialOrders:
         return 0 if position is None else self[position].placement.expires_ms
 
 
+NO_ORDERS: Final = InitialOrders([], b"", b"", has_expiries=False)
+
+
 class CarryOver(NamedTuple):
     """The initial state of a matching engine. ``states`` maps keys to the orders of ``book``, and
     ``expiries`` lists (expiry, key) for the orders that expire.

@@ -1,12 +1,11 @@
-"""What an engine exchanges with the keeper of older history, so that it holds only new commands.
+"""What an engine learns from the keeper of older history, so that it holds only new commands.
 
 At a checkpoint, a market forgets its closed orders and outcomes. Elsewhere it must not: a late
 cancel is rejected for another reason, and the root covers every outcome and position. So the next
-engine gets a `Past`. The `Results` of the previous one are all that its queries need besides its
-commands.
+engine gets a `Past`. The previous one's commands can be kept without it (`export.py`).
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from gossipbook.book.accounts import AuthorTotals
@@ -30,17 +29,3 @@ class Past(NamedTuple):
     """Returns the original of an order that was rejected as a repeat, or None."""
     has_further_logs: bool = False
     """Whether there may be a repeated order, or a first command in a further log."""
-
-
-class Results(NamedTuple):
-    """What matching has recorded for an engine's commands, as the columns of its `History`."""
-
-    outcomes: bytes
-    record_counts: Sequence[int]
-    """The number of records of each command."""
-    keys: Sequence[Key]
-    codes: Sequence[int]
-    lots: Sequence[int]
-    closed: Mapping[Key, int]
-    """The state of each order that these commands have closed."""
-    is_timed: bool

@@ -14,8 +14,9 @@ the engine compares the orders that two replacements reach.
 """
 
 from array import array
+from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import groupby
+from itertools import groupby, islice
 from struct import Struct
 from typing import Final, final
 
@@ -111,6 +112,12 @@ class AppliedCalls:
     def add_repeat(self, position: int, key: Key, original: Key) -> None:
         self.originals[key] = original
         self._repeat_positions.append(position)
+
+    def tables_before(self, position: int) -> tuple[dict[tuple[PeerId, int], Key], dict[Key, Key]]:
+        """Return copies of `firsts` and `originals`, without the commands from a position on."""
+        firsts = islice(self.firsts.items(), bisect_left(self._first_positions, position))
+        originals = islice(self.originals.items(), bisect_left(self._repeat_positions, position))
+        return dict(firsts), dict(originals)
 
     def roll_back(self, position: int) -> None:
         """Forget the commands from this position on."""

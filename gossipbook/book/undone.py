@@ -4,14 +4,12 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import final
 
-from gossipbook.book.carry_over import InitialOrders
+from gossipbook.book.carry_over import NO_ORDERS
 from gossipbook.book.differences import Branch, difference
 from gossipbook.book.events import Cancelled, Event
 from gossipbook.book.level import Key
 from gossipbook.book.outcomes import ExpiryRecord
 from gossipbook.book.reports import BuiltEvents, Reports
-
-_NO_ORDERS = InitialOrders([], b"", b"", has_expiries=False)
 
 
 @final
@@ -21,7 +19,7 @@ class UndoneCommands(Reports):
     """
 
     def __init__(self, engine: Reports, start: int) -> None:
-        super().__init__(engine.market, engine._history.copy_from(start), _NO_ORDERS)
+        super().__init__(engine.market, engine._history.copy_from(start), NO_ORDERS)
         self.is_timed = engine.is_timed
         self._engine = engine
         self._start = start
@@ -54,6 +52,10 @@ class UndoneCommands(Reports):
         is_same = ours.outcomes == theirs.outcomes[theirs.initial_count :]
         return is_same and records == (theirs.keys, theirs.codes, theirs.lots)
 
+    def put_back(self) -> None:
+        """Append these commands to the engine's history again, which then may only be read."""
+        self._engine._history.extend(self._history)
+
     def all_events(self) -> list[Event]:
         return self.emitted_events(range(len(self._history)))
 
@@ -64,14 +66,17 @@ class UndoneCommands(Reports):
 
 
 def changed_between(
-    old: Reports, positions: range, new: Reports, redated: set[Key]
+    old: Reports, old_indices: range, new: Reports, new_indices: range, redated: set[Key]
 ) -> tuple[list[Event], list[Event]]:
-    """Return the events of some commands of one engine, and those of all commands of another that
-    replaces them, without most of those that are equal. `redated` is as for `difference`.
+    """Return the events of some commands of one history, and of those that replace them in another,
+    without most of those that are equal. Indices count from the market's first command. `redated`
+    is as for `difference`.
     """
     old_positions, new_positions, equal = difference(
-        Branch(old._history, positions.start, (), positions.stop),
-        Branch(new._history, new._history.initial_count, ()),
-        redated,
+        _branch(old, old_indices), _branch(new, new_indices), redated
     )
     return old.emitted_events(old_positions, equal), new.emitted_events(new_positions, equal)
+
+
+def _branch(part: Reports, indices: range) -> Branch:
+    return Branch(part._history, indices.start - part.offset, (), indices.stop - part.offset)

@@ -134,5 +134,4 @@ class PackedMarket:
     def closings(self, author: PeerId) -> Iterator[tuple[int, Key]]:
         yield from self._history.live.engine.closings(author)
         for segment, _ in self._history.segments.visits_of(author):
-            # A list, or a merge of many markets would hold a decoded segment of each.
-            yield from [*segment.decode(self.market).closings(author)]
+            yield from segment.closings(author, self.market)

@@ -7,8 +7,7 @@ A start matches the summary's live commands and all later ones. A closing peer l
 so that a job which runs briefly and often pays for no matching.
 
 The check and the encoding run in short steps, with pauses between them. The file is written
-in a thread of its own, so no ``submit`` waits for it. After a start from the cache, the same task
-restores the segments' excerpts, so that reads of a few old fills stay cheap.
+in a thread of its own, so no ``submit`` waits for it.
 """
 
 from collections.abc import Iterator, Mapping
@@ -63,7 +62,6 @@ class CacheKeeper:
         self._file = store.cache
         self._nursery = nursery
         self._saved_count = packer.cached_count  # the replica's ``applied_count`` in the file
-        self._lacks_excerpts = packer.cached_count > 0
         self._doubt_count = self._count_doubts()
         self._review_s = self._write_s = -inf  # the earliest times for the next ones
         self._lock = trio.Lock()
@@ -75,8 +73,7 @@ class CacheKeeper:
             now_s = trio.current_time()
             if now_s >= self._review_s and not (self._lock.locked() or self._driver.closing):
                 self._review_s = now_s + REVIEW_S
-                has_work = self._lacks_excerpts or self._packer.unverified_count > 0
-                if has_work or self._has_doubt() or self._is_due():
+                if self._packer.unverified_count or self._has_doubt() or self._is_due():
                     self._nursery.start_soon(self._run)
 
     async def close(self) -> None:
@@ -96,9 +93,6 @@ class CacheKeeper:
                 return
             with trio.CancelScope() as self._scope:
                 await self._discard_if_in_doubt()
-                if self._lacks_excerpts:
-                    await self._pace(self._packer.add_excerpts())
-                    self._lacks_excerpts = False
                 await self._pace(self._packer.verify())
                 if self._is_due():
                     await self._write()

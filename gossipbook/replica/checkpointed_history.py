@@ -31,7 +31,7 @@ from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import MarketReplica, Update, events_of
 from gossipbook.replica.market_history import MarketHistory
-from gossipbook.replica.retained import RetainedEngines, Retired
+from gossipbook.replica.retained import Retired, RetiredEngines
 from gossipbook.replica.revisions.market_table import MarketTable
 
 INDEX_BATCH_COMMANDS = 128
@@ -198,8 +198,8 @@ class CheckpointedHistory(MarketHistory):
     # ---------------------------------------------------------------- commands and events
 
     @property
-    def retained(self) -> RetainedEngines:
-        return RetainedEngines(self._retired, self.live.engine, self.live.offset)
+    def retained(self) -> RetiredEngines:
+        return RetiredEngines(self.live, self._retired)
 
     def as_update(self) -> Update:
         offset = self._retired[0].offset if self._retired else self.live.offset

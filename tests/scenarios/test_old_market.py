@@ -19,7 +19,7 @@ from support.old_peers import (
     segment_count,
     trade,
 )
-from support.old_replicas import counting_page_decodes, counting_segment_decodes
+from support.old_replicas import counting_block_decodes, counting_page_decodes
 from support.store_files import folder_in_memory
 from support.tiny_windows import tiny_windows
 from support.trio_peers import drain_events
@@ -300,9 +300,9 @@ async def test_subscriber_and_both_peers_agree_after_a_late_order(counts):
 
 
 @pytest.mark.long
-async def test_small_reads_of_an_occasional_trader_decode_no_segment():
+async def test_small_reads_of_an_occasional_trader_decode_only_its_blocks():
     network, receipts = gb.MemoryNetwork(), []
-    with tiny_windows(per_kept=8, decoded=0):
+    with tiny_windows(per_kept=8):
         async with open_named("ann", network) as bot, open_named("bob", network) as bob:
             bob.join("ann")
             await gb.wait_until_equal([bot, bob])
@@ -312,14 +312,14 @@ async def test_small_reads_of_an_occasional_trader_decode_no_segment():
                 receipts.append(await bob.submit(limit("buy", price)))
                 await trade(bot, 8)
             assert bob.replica.history("TEA").segments.length_of(bob.peer_id) == 3
-            with counting_segment_decodes() as decode:
+            with counting_block_decodes() as decode:
                 assert [fill.price for fill in bob.fills("TEA", last=10)] == [101, 102, 103]
                 assert len(bob.trades("TEA", last=10, own=True)) == 3
                 assert len(bob.orders(closed=True)) == 3
                 for receipt in receipts:
                     assert bob.order(receipt.order_id).state == "filled"
                     assert isinstance(bob.outcome(receipt.command_id), gb.Accepted)
-            assert decode.call_count == 0
+            assert decode.call_count == 3
 
 
 @pytest.mark.long

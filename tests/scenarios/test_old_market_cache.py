@@ -11,7 +11,7 @@ from unittest.mock import Mock, patch
 import pytest
 import trio
 from support.old_peers import GENESIS, key_of, limit, open_named, trade
-from support.old_replicas import counting_segment_decodes
+from support.old_replicas import counting_block_decodes
 from support.tiny_windows import tiny_windows
 from support.trio_peers import until
 from support.virtual_time import run_in_virtual_time, virtual_time
@@ -306,17 +306,16 @@ async def test_users_own_file_of_that_name_is_left_alone(kind, caplog):
 
 
 @virtual_time
-async def test_few_old_fills_are_cheap_again_soon_after_a_start_from_the_cache():
+async def test_few_old_fills_are_cheap_after_a_start_from_the_cache():
     network = gb.MemoryNetwork()
     with tiny_windows(per_kept=8):
         async with ann(network) as peer, open_named("bob", network, bootstrap=["ann"]) as bob:
             await trade(peer, 1)
             await trade(bob, 30)
         async with ann() as peer:
-            await trio.sleep(5)
-            with counting_segment_decodes() as decode:
+            with counting_block_decodes() as decode:
                 assert cached_count(peer) and len(peer.fills("TEA")) == 2
-    assert not decode.called
+    assert decode.call_count == 1
 
 
 @pytest.mark.trio

@@ -96,7 +96,7 @@ async def test_corrupt_book_that_has_traded_and_was_packed_is_repaired():
     assert town.healed[0].peer_id == town.bob.peer_id
 
 
-@pytest.mark.parametrize("field", ["commands", "results", "snapshot"])
+@pytest.mark.parametrize("field", ["commands", "results"])
 async def test_read_that_finds_a_flipped_bit_in_a_segment_repairs_it(field):
     async with town_where_ann_is_repaired() as town:
         corrupt_segment(segments_of(town.ann).all[2], field)
@@ -107,17 +107,9 @@ async def test_read_that_finds_a_flipped_bit_in_a_segment_repairs_it(field):
 @pytest.mark.parametrize("field", ["commands", "results", "snapshot"])
 async def test_replay_that_finds_a_flipped_bit_in_a_segment_repairs_it(field):
     async with town_where_ann_is_repaired() as town:
-        corrupt_segment(segments_of(town.ann).all[2], field)
+        corrupt_segment(segments_of(town.ann).all[0], field)
         town.cy.join("ann")
     assert town.ann.trades("TEA")[0].maker.author == town.cy.peer_id
-
-
-async def test_flipped_bit_in_the_latest_snapshot_is_repaired_by_a_later_replay():
-    async with town_where_ann_is_repaired() as town:
-        segments = segments_of(town.ann)
-        segments.snapshot = flipped(segments.snapshot)
-        await trade(town.bob, 4)
-        town.cy.join("ann")
 
 
 async def test_flipped_bit_in_the_packed_outcomes_is_repaired_from_the_logs():

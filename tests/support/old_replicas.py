@@ -12,6 +12,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Instruction
 from gossipbook.log import pages
 from gossipbook.log.entry import Entry
+from gossipbook.replica.packed import blocks
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.replica import Replica
@@ -121,7 +122,13 @@ def flipped(data: bytes) -> bytes:
 
 
 def corrupt_segment(segment: Segment, field: str) -> None:
-    object.__setattr__(segment, field, flipped(getattr(segment, field)))
+    """Flip a bit in a field of a segment, or of its first block."""
+    blocks.decoded.cache_clear()
+    holder = segment if hasattr(segment, field) else segment.blocks[0]
+    value = getattr(holder, field)
+    if not isinstance(value, bytes):  # a table
+        value = tuple((key, flipped(data)) for key, data in value)
+    setattr(holder, field, flipped(value) if isinstance(value, bytes) else value)
 
 
 def corrupt_page(page: pages.Page) -> pages.Page:
@@ -132,6 +139,15 @@ def corrupt_page(page: pages.Page) -> pages.Page:
 def counting_segment_decodes() -> Iterator[Mock]:
     with patch.object(Segment, "decode", autospec=True, side_effect=Segment.decode) as decode:
         yield decode
+
+
+@contextmanager
+def counting_block_decodes() -> Iterator[Mock]:
+    """Count the blocks whose results are decoded, beginning with an empty cache."""
+    blocks.decoded.cache_clear()
+    block = blocks.Block
+    with patch.object(block, "unpack", autospec=True, side_effect=block.unpack) as unpack:
+        yield unpack
 
 
 @contextmanager

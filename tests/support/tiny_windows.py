@@ -37,19 +37,18 @@ TINY = windows.Windows(
     recent_ms=1_000,
     recent_bytes=400,
     in_flight_ms=100,
-    decoded=32,
-    sparse=2,
+    block=2,
     store_bytes=0,
     uncached=6,
     stale=3,
 )
 
 SMALLEST = {"young": 0, "in_place": 1, "kept": 1, "segment": 1, "step": 1, "chunk": 1, "tidy": 1}
-SMALLEST |= {"recent_ms": 0, "recent_bytes": 0, "in_flight_ms": 0, "decoded": 1, "page_entries": 2}
+SMALLEST |= {"recent_ms": 0, "recent_bytes": 0, "in_flight_ms": 0, "block": 1, "page_entries": 2}
 SMALLEST |= {"stale": 1}
 """Changes of ``TINY`` with which even a history of three orders is packed."""
 ROOMY = {"young": 24, "in_place": 24, "kept": 8, "least_kept": 2, "segment": 16, "per_resting": 1}
-ROOMY |= {"step": 8, "chunk": 8, "tidy": 8, "recent_ms": 5_000, "sparse": 4, "page_entries": 8}
+ROOMY |= {"step": 8, "chunk": 8, "tidy": 8, "recent_ms": 5_000, "block": 5, "page_entries": 8}
 """Changes of ``TINY`` with which many late orders are still applied in place."""
 SIZES_BY_SEED = ({}, SMALLEST, ROOMY)
 """A campaign's seeds take turns. The length is odd, since some campaigns use a seed's parity."""

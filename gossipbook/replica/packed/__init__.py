@@ -14,7 +14,8 @@ as if the rest had not arrived yet.
 Modules, in reading order::
 
     the sizes of all parts              windows.py
-    commands as bytes                   rows.py
+    numbers as bytes                    compression.py, tables.py
+    commands as bytes                   rows.py, blocks.py
     old history                         segment.py, call_index.py, segments.py
     a market's history, and its reads   history.py, reads.py
     deep replays                        backlog.py, replay.py, late_changes.py

@@ -5,9 +5,13 @@ segment, and the next engine takes over the book as at a checkpoint::
 
     before   segment | a b c d e f g h
     after    segment | SEGMENT     g h          g and h are rolled back, and applied again
+
+A large book makes for long segments. Those are packed in steps while the live engine trades on, and
+only the last step hands the book over.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
+from dataclasses import dataclass
 from functools import cached_property
 
 from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
@@ -20,6 +24,8 @@ from gossipbook.book.undone import UndoneCommands
 from gossipbook.genesis import Funds
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
+from gossipbook.log.entry import MergeKey
+from gossipbook.log.merge import merge_key
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import (
     NEVER,
@@ -30,28 +36,49 @@ from gossipbook.replica.market import (
     events_of,
 )
 from gossipbook.replica.market_history import MarketHistory
-from gossipbook.replica.packed.reads import DecodedSegments, PackedReads, Repair
-from gossipbook.replica.packed.rows import entries_of, rows_of, unpack_rows
+from gossipbook.replica.packed.reads import PackedReads, Repair
+from gossipbook.replica.packed.rows import START, entries_of, unpack_rows
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.summary import MarketSummary
 from gossipbook.replica.retained import RetainedHistory
 
+WORK_PER_NEW_COMMAND = 32
+"""What a step of packing adds for each new command, so that few pile up until the last step."""
+
+
+@dataclass(slots=True)
+class _Packing:
+    """A segment that is being packed from the live engine's commands before ``position``."""
+
+    generation: int
+    position: int
+    last_key: MergeKey
+    steps: Generator[int, None, Segment]
+    seen_position: int
+    """The engine's position at the previous step."""
+
 
 class PackedHistory(MarketHistory):
     """The segments of one market, which ``reads`` joins with its live engine."""
 
-    def __init__(
-        self, live: MarketReplica, segments: Segments, decoded: DecodedSegments, repair: Repair
-    ) -> None:
+    def __init__(self, live: MarketReplica, segments: Segments, repair: Repair) -> None:
         super().__init__(live)
-        self.reads = PackedReads(live, segments, decoded, repair)
+        self.reads = PackedReads(live, segments, repair)
+        self._packing: _Packing | None = None
 
     @property
     def segments(self) -> Segments:
         return self.reads.segments
 
     # ---------------------------------------------------------------- packing
+
+    @property
+    def packed_key(self) -> MergeKey:
+        """The key up to which commands are packed, or being packed. None may be rolled back."""
+        if self._packing is not None and self._packing.generation == self.live.generation:
+            return self._packing.last_key
+        return self.segments.last_key or START
 
     def packable_position(self, local_ms: int, *, market_count: int) -> int | None:
         """Return the position up to which to pack the live engine; None if that is not due yet."""
@@ -70,9 +97,14 @@ class PackedHistory(MarketHistory):
 
     def position_keeping(self, kept: int) -> int | None:
         """Return the position up to which to pack, so that this many commands stay in the live
-        engine; None if the segment would be too short, or entries are pending.
+        engine; None if the segment would be too short, or entries are pending. A packing that has
+        begun keeps its position.
         """
         live, windows = self.live, self.segments.windows
+        if self._packing is not None and self._packing.generation != live.generation:
+            self._packing = None
+        if self._packing is not None and not live.order.has_changed:
+            return self._packing.position
         first, end = live.engine.first_position, live.engine.position
         size = max(1, windows.per_resting * first, windows.per_kept * kept)
         if end - first < size + kept or live.order.has_changed:
@@ -80,24 +112,51 @@ class PackedHistory(MarketHistory):
         position = live.order.entry_start(end - kept)
         return position if position - first >= size else None
 
-    def pack(self, position: int, *, watched: bool) -> Update | None:
-        """Make a segment of the live commands before ``position``. No entries may be pending.
-        Raises an exception if the book is corrupt.
+    def pack(self, position: int, *, work: int, watched: bool) -> Update | None:
+        """Go on making a segment of the live commands before ``position``, with this much work or a
+        whole step. No entries may be pending. Raises an exception if the book is corrupt.
         """
         live, old = self.live, self.live.engine
-        old.check()  # a repair must know all that was emitted, which the rollback removes
-        rows = rows_of(live.order.applied_between(0, position), live.revision)
+        work = max(work, 4 * self.segments.windows.in_place)  # enough beside a small book
+        if (segment := self._advance_packing(position, work)) is None:
+            return None
         kept = live.order.applied_between(position, old.position)
         tail, undone_count = UndoneCommands(old, position), live.undone_count
         old.rewind(position)
-        engine = self.segments.append(old, rows)
+        try:
+            engine = self.segments.append(segment, old)
+        except Exception:
+            tail.put_back()  # a repair must know all that was emitted
+            raise
         past = self.segments.as_past
         live.continue_in(engine, past, kept, undone_count=undone_count, record_from=None)
+        if position > work:
+            live.free_later(old)
+        else:
+            old.retire(is_final=False)
         if tail.is_repeated_in(engine):
             return None
         # Corruption has changed the book since these commands were first applied.
         changes = Changes(tail.all_events(), events_of(engine, engine.first_position))
         return live.report(self.segments.command_count, changes, watched=watched, reason="replayed")
+
+    def _advance_packing(self, position: int, work: int) -> Segment | None:
+        live, end = self.live, self.live.engine.position
+        if self._packing is None:
+            (last,) = live.order.applied_between(live.order.entry_start(position - 1), position)
+            steps = self.segments.pack_next(live.engine, position)
+            self._packing = _Packing(live.generation, position, merge_key(last), steps, end)
+        packing = self._packing
+        new_count, packing.seen_position = end - packing.seen_position, end
+        work += WORK_PER_NEW_COMMAND * new_count
+        try:
+            while work > 0:
+                work -= next(packing.steps)
+        except StopIteration as stop:
+            self._packing = None
+            segment: Segment = stop.value
+            return segment
+        return None
 
     def restore(self, summary: MarketSummary) -> None:
         """Give an empty market the state in a summary. Raises CorruptHistory."""

@@ -8,7 +8,7 @@ from gossipbook.replica.market import NEVER, Update
 from gossipbook.replica.packed.backlog import Backlog
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.replay import Replay
-from gossipbook.replica.packed.rows import START, rows_of
+from gossipbook.replica.packed.rows import rows_of
 
 WORK_PER_NEW_COMMAND = 8
 """What a replay adds to a step for each new command in the live engine, so that it catches up."""
@@ -134,7 +134,7 @@ class LateChanges:
     @property
     def _fixed_key(self) -> MergeKey:
         """The key up to which commands are packed, or have been read by the replay."""
-        packed = self.history.segments.last_key or START
+        packed = self.history.packed_key
         return packed if self._replay is None else max(packed, self._replay.cursor)
 
     @property

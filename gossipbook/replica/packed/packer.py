@@ -11,7 +11,6 @@ its swap. A limit on work belongs to a step: what one market takes of it, the ot
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -25,13 +24,12 @@ from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
 from gossipbook.replica.engine_guard import EngineGuard
-from gossipbook.replica.market import NEVER, CorruptHistory, MarketReplica, Update
+from gossipbook.replica.market import NEVER, MarketReplica, Update
 from gossipbook.replica.packed import windows
 from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.from_logs import fill_backlogs
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.late_changes import LateChanges, Room
-from gossipbook.replica.packed.reads import DecodedSegments
 from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
 from gossipbook.replica.packed.repair import repair
 from gossipbook.replica.packed.segments import Segments
@@ -99,7 +97,6 @@ class Packer:
         """Called within the long calls of a start."""
         self._stepped_us = 0  # the latest step of any replay
         self._markets: list[LateChanges] = []
-        self._decoded = DecodedSegments(self.windows.decoded)
         self._waiting: dict[LateChanges, None] = {}  # those with a backlog, in the order of turns
         self._to_visit: dict[int, None] = {}  # indices of the markets that may be due for packing
         self._next_tidied = 0
@@ -108,7 +105,7 @@ class Packer:
 
     def add_market(self, live: MarketReplica) -> PackedHistory:
         """Return the history of the replica's next market."""
-        history = PackedHistory(live, self._no_segments(live), self._decoded, self._repair_for_read)
+        history = PackedHistory(live, self._no_segments(live), self._repair_for_read)
         self._markets.append(LateChanges(history))
         return history
 
@@ -116,7 +113,7 @@ class Packer:
         return self._markets[live.index]
 
     def _no_segments(self, live: MarketReplica) -> Segments:
-        return Segments(live.revision.market, owner=self._owner, windows=self.windows)
+        return Segments(live.revision.market, windows=self.windows)
 
     # ---------------------------------------------------------------- entries
 
@@ -325,15 +322,18 @@ class Packer:
 
     def _pack_if_due(self, late: LateChanges, moment: Moment, room: Room) -> Update | None:
         position = late.history.packable_position(moment.local_ms, market_count=len(self._markets))
+        update = self._pack(late, position, work=room.left, watched=moment.watched)
         if position is not None and not late.is_replaying:
             room.left -= self.windows.market + position
-        return self._pack(late, position, watched=moment.watched)
+        return update
 
-    def _pack(self, late: LateChanges, position: int | None, *, watched: bool) -> Update | None:
+    def _pack(
+        self, late: LateChanges, position: int | None, *, work: int, watched: bool
+    ) -> Update | None:
         if position is None or late.is_replaying:
             return None
         try:
-            return late.history.pack(position, watched=watched)
+            return late.history.pack(position, work=work, watched=watched)
         except Exception as error:
             return self._guard.recover(late.live, error, watched=watched)
 
@@ -354,7 +354,8 @@ class Packer:
         """
         self.is_old = True
         for late in self._markets:
-            self._pack(late, late.history.position_keeping(self.windows.least_kept), watched=False)
+            position = late.history.position_keeping(self.windows.least_kept)
+            self._pack(late, position, work=NEVER, watched=False)
             yield
 
     def command_counts(self) -> tuple[int, int]:
@@ -373,7 +374,7 @@ class Packer:
             if segments.verified_count < len(segments.all)
         )
 
-    def verify(self) -> Iterator[None]:
+    def verify(self) -> Iterator[int]:
         """Match the segments that were cut from live engines again, and repair a market whose
         results differ. Yields after each step. The replica may change between two.
         """
@@ -385,16 +386,6 @@ class Packer:
                     if segments is history.segments:
                         self._repair_for_read(history.live, error)
                     break
-
-    def add_excerpts(self) -> Iterator[None]:
-        """Give the segments from a summary their excerpts, newest first. Yields after each."""
-        for history in [late.history for late in self._markets]:
-            for segment in reversed(history.segments.all[:]):
-                if segment.excerpt is None:
-                    with suppress(CorruptHistory):  # the first read of it repairs the market
-                        segments = history.segments
-                        segments.add_excerpt(segment, segment.decode(segments.market))
-                    yield
 
     def summarize(self) -> Iterator[bytes]:
         """Return the records of the replica's summary. No change may be pending."""

@@ -1,58 +1,30 @@
-"""Reads a market's segments and its live engine as one history, of which nothing is final."""
+"""Finds the blocks and closed orders that a read of packed history needs."""
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import wraps
-from itertools import chain
+from itertools import islice
 from operator import attrgetter
 from typing import Concatenate, ParamSpec, TypeVar
 
-from gossipbook.book.events import Event, Fill, OrderStatus, Trade
+from gossipbook.book.events import Event, OrderStatus
+from gossipbook.book.export import status_of_closed
 from gossipbook.book.level import Key
-from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.reports import CommandRecord
-from gossipbook.genesis import Market
+from gossipbook.book.reports import Reports
 from gossipbook.genesis.timestamps import time_at
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
-from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import NEVER, CorruptHistory, MarketReplica, events_of
-from gossipbook.replica.packed.segment import OwnExcerpt, Segment
+from gossipbook.replica.packed.blocks import decoded
+from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
-from gossipbook.util.limits import drop_oldest
+from gossipbook.replica.retained import RetainedHistory
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 Repair = Callable[[MarketReplica, Exception], None]
 """Rebuilds a market from the logs, after this error."""
-
-LEAST_DECODED = 3
-"""The number of decoded segments that are kept even if a large book makes them exceed the limit."""
-
-REMEMBERED_ANSWERS = 64
-"""The most statuses, and the most outcomes, that a segment keeps once they have been read. Polling
-a list of old orders then decodes nothing.
-"""
-
-
-class DecodedSegments:
-    """The segments that a replica has decoded last, with up to ``limit`` positions in all."""
-
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self._engines: dict[Segment, MatchingEngine] = {}  # in the order of use
-        self._size = 0
-
-    def engine_of(self, segment: Segment, market: Market) -> MatchingEngine:
-        engine = self._engines.pop(segment, None)
-        if engine is None:
-            engine = segment.decode(market)
-            self._size += engine.position
-        while len(self._engines) >= LEAST_DECODED and self._size > self._limit:
-            self._size -= self._engines.pop(next(iter(self._engines))).position
-        self._engines[segment] = engine
-        return engine
 
 
 def _repairing(
@@ -71,18 +43,20 @@ def _repairing(
     return repairing
 
 
-class PackedReads:
-    """The ``RetainedHistory`` of a market with these ``segments``, which a replay replaces."""
+class PackedReads(RetainedHistory):
+    """The history of a market with these ``segments``, which a replay replaces."""
 
     pruned_count = 0
 
-    def __init__(
-        self, live: MarketReplica, segments: Segments, decoded: DecodedSegments, repair: Repair
-    ) -> None:
+    def __init__(self, live: MarketReplica, segments: Segments, repair: Repair) -> None:
+        super().__init__(live)
         self.segments = segments
-        self._live = live
-        self._decoded = decoded
         self._repair = repair
+
+    commands = _repairing(RetainedHistory.commands)
+    outcome = _repairing(RetainedHistory.outcome)
+    trades = _repairing(RetainedHistory.trades)
+    fills = _repairing(RetainedHistory.fills)
 
     def repair(self, error: CorruptHistory) -> None:
         self._repair(self._live, error)
@@ -104,150 +78,60 @@ class PackedReads:
         for segment in segments[bisect_right(segments, start, key=attrgetter("end")) :]:
             if max(start, segment.start) >= end:
                 break
-            engine = segment.decode(self.segments.market)
-            events += _events_in(engine, start - segment.start, end - segment.start)
-        packed_count = self.segments.command_count
-        return events + _events_in(self._live.engine, start - packed_count, end - packed_count)
-
-    @_repairing
-    def commands(self, *, final: bool = False) -> list[CommandRecord]:
-        if final:
-            return []
-        older = (segment.decode(self.segments.market) for segment in self.segments.all)
-        engines = chain(older, [self._live.engine])
-        return [record for engine in engines for record in engine.commands(engine.first_position)]
-
-    @_repairing
-    def outcome(self, key: Key) -> Event | None:
-        segment = self.segments.with_command(key)
-        if segment is None:
-            return self._live.engine.outcome(key)
-        if own := self._excerpt(segment, key[0]):
-            return own.outcomes.get(key)
-        return _remembered(segment.read_outcomes, key, lambda: self._engine(segment).outcome(key))
+            events += _events_in(segment.decode(self.segments.market), start, end)
+        return events + _events_in(self._live.engine, start, end)
 
     @_repairing
     def latest_signed_ms(self, until: Key) -> int:
-        segment, last_key = self.segments.with_command(until), self._live.order.last_key
-        engine = self._live.engine if segment is None else self._engine(segment)
-        signed_ms, is_found = engine.latest_signed_ms(until)
-        return signed_ms if is_found or last_key is None else hlc_milliseconds(last_key[0])
+        # Without seals, times never decrease. So the parts before a command's own do not matter.
+        if signed_ms := super().latest_signed_ms(until):
+            return signed_ms
+        last_key = self._live.order.last_key  # the live engine has no command
+        return 0 if last_key is None else hlc_milliseconds(last_key[0])
 
-    @_repairing
-    def trades(
-        self, last: int | None = None, *, final: bool = False, author: PeerId | None = None
-    ) -> list[Trade]:
-        if final:
-            return []
+    def _parts(self) -> Iterator[Reports]:
+        return (segment.decode(self.segments.market) for segment in self.segments.all)
 
-        def trades_in(segment: Segment, count: int | None) -> Sequence[Trade]:
-            if author is None and segment.excerpt and segment.excerpt.trades is not None:
-                return segment.excerpt.trades
-            if author is not None and (own := self._excerpt(segment, author)):
-                return own.trades
-            return self._engine(segment).trades(count, author=author)
+    def _parts_with_command(self, key: Key) -> Sequence[Reports]:
+        segment = self.segments.with_command(key)
+        block = None if segment is None else segment.block_with(key)
+        if block is not None and (part := decoded(block, self.segments.market)).has_command(key):
+            return [part]
+        return [self._live.engine]
 
-        segments: Iterable[Segment]
-        if author is None:
-            segments = (segment for segment in reversed(self.segments.all) if segment.trade_count)
-        else:
-            segments = self._traded_in(author)
-        return _newest(self._live.engine.trades(last, author=author), segments, trades_in, last)
+    def _parts_with_trades(self, author: PeerId | None, start: int) -> Iterator[Reports]:
+        segments = reversed(self.segments.all) if author is None else self._traded_in(author)
+        for segment in segments:
+            for block in segment.blocks_with_trades(author):
+                if block.end <= start:
+                    return
+                yield decoded(block, self.segments.market)
 
-    @_repairing
-    def fills(
-        self,
-        author: PeerId,
-        last: int | None = None,
-        *,
-        since: int | None = None,
-        final: bool = False,
-    ) -> list[Fill]:
-        if final:
-            return []
-        start, _ = unpack_position(since or 0)
-
-        def fills_in(segment: Segment, count: int | None) -> Sequence[Fill]:
-            if start <= segment.start and (own := self._excerpt(segment, author)):
-                return own.fills
-            engine = self._engine(segment)
-            first = engine.first_position + max(0, start - segment.start)
-            return engine.fills(author, first, None, count)
-
-        recent = self._live.engine.fills(author, max(0, start - self._live.offset), None, last)
-        segments = (segment for segment in self._traded_in(author) if segment.end > start)
-        return _newest(recent, segments, fills_in, last)
-
-    def final_fills_of(self, key: Key) -> list[Fill]:
-        return []
+    def _traded_in(self, author: PeerId) -> Iterator[Segment]:
+        return (visit.segment for visit in self.segments.visits_of(author) if visit.has_traded)
 
     @_repairing
     def closed_status(self, key: Key) -> OrderStatus | None:
         segment = self.segments.with_closing(key)
-        if segment is None:
-            return None
-        if own := self._excerpt(segment, key[0]):
-            return own.closed.get(key)
-        return _remembered(segment.read_statuses, key, lambda: self._engine(segment).order(key))
+        order = None if segment is None else segment.closed_order(key)
+        return None if order is None else status_of_closed(self.segments.market, key, order)
 
     @_repairing
     def closed_by(
         self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int
     ) -> list[OrderStatus]:
         found = self._live.engine.closed_by(author, last, now_ms, final_ms)
+        market = self.segments.market
         for segment, _ in self.segments.visits_of(author):
             end = time_at(hlc_milliseconds(segment.last_key[0]))
             if last is not None and sum([order.time > end for order in found]) >= last:
                 break  # all orders of this and earlier segments are older
-            if own := self._excerpt(segment, author):
-                found += own.closed.values()
-            else:
-                found += self._engine(segment).closed_by(author, last)
+            for of_log in segment.closed_orders(author):
+                found += [status_of_closed(market, *order) for order in islice(of_log, last)]
         return found
 
-    def _traded_in(self, author: PeerId) -> Iterator[Segment]:
-        return (visit.segment for visit in self.segments.visits_of(author) if visit.has_traded)
 
-    def _excerpt(self, segment: Segment, author: PeerId) -> OwnExcerpt | None:
-        return segment.excerpt.own if segment.excerpt and author == self.segments.owner else None
-
-    def _engine(self, segment: Segment) -> MatchingEngine:
-        engine = self._decoded.engine_of(segment, self.segments.market)
-        if segment.excerpt is None:
-            self.segments.add_excerpt(segment, engine)
-        return engine
-
-
-def _remembered(answers: dict[Key, T], key: Key, read: Callable[[], T]) -> T:
-    if key not in answers:
-        answers[key] = read()
-        drop_oldest(answers, REMEMBERED_ANSWERS)
-    return answers[key]
-
-
-def _events_in(engine: MatchingEngine, start: int, end: int) -> list[Event]:
-    """Return the events of a range of an engine's own commands, which may exceed them."""
-    first = engine.first_position
-    return events_of(engine, first + max(0, start), min(first + end, engine.position))
-
-
-def _newest(
-    recent: list[T],
-    segments: Iterable[Segment],
-    items_in: Callable[[Segment, int | None], Sequence[T]],
-    last: int | None,
-) -> list[T]:
-    """Return the newest ``last`` items, oldest first. ``segments`` are newest first, and
-    ``items_in`` returns at least a given number of a segment's newest items, if it has so many.
-    """
-    parts: list[Sequence[T]] = [recent]
-    missing = None if last is None else last - len(recent)
-    for segment in segments:
-        if missing is None:
-            parts.append(items_in(segment, None))
-        elif missing > 0:
-            parts.append(items_in(segment, missing)[-missing:])
-            missing -= len(parts[-1])
-        else:
-            break
-    return [*chain.from_iterable(reversed(parts))]
+def _events_in(part: Reports, start: int, end: int) -> list[Event]:
+    """Return the events of a part's commands whose indices are in ``range(start, end)``."""
+    first = max(part.first_position, start - part.offset)
+    return events_of(part, first, min(end - part.offset, part.position))

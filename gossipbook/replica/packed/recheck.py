@@ -69,7 +69,7 @@ class PackedRecheck:
         self.is_from_logs = False
         """Whether the live engine has passed, so that the result is that of the logs."""
         old = history.segments
-        self._writer = SegmentWriter(Segments(old.market, owner=old.owner, windows=old.windows))
+        self._writer = SegmentWriter(Segments(old.market, windows=old.windows))
         self._suspect = suspect
         self._steps = self._run()
 

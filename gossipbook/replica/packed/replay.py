@@ -6,23 +6,28 @@
 
 It is ready once few commands follow the cursor. One step then applies those, and swaps.
 
+Each segment has a snapshot of the book. So if late orders have enlarged that, several old segments
+become one, or the snapshots would grow with the product of both counts.
+
 For a subscriber, each new segment is compared with the commands that it replaces. If it has the
 same commands and results as an old one, that is not even decoded.
 """
 
 from collections.abc import Callable, Generator, Iterator, Mapping
-from functools import cache
+from functools import partial
 from itertools import takewhile
 from operator import is_
 
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
+from gossipbook.book.reports import Reports
 from gossipbook.book.undone import changed_between
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.merge import log_of
 from gossipbook.log_ids import LogId
 from gossipbook.replica.market import Changes, Update
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
+from gossipbook.replica.packed.blocks import decode_range
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.rows import (
     END,
@@ -38,8 +43,8 @@ from gossipbook.replica.packed.rows import (
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
 
-Source = Callable[[], tuple[MatchingEngine, int]]
-"""Returns the engine that has some old commands, and the position of the first one."""
+Source = Callable[[range], Reports]
+"""Returns a history that has the old commands with these indices."""
 
 
 class SegmentWriter:
@@ -67,10 +72,13 @@ class SegmentWriter:
             yield len(part)
         if rows:
             segments = self.segments
-            self.engine = segments.append(engine, rows, same)
+            segment = yield from segments.pack_next(engine, engine.position, same)
+            self.engine = segments.append(segment, engine)
             if segments.verified_count == len(segments.all) - 1:
                 segments.verified_count += 1
-            yield len(rows)
+            yield self.engine.first_position // 2
+            engine.retire(is_final=False)
+            yield len(rows) // 8
         return engine
 
 
@@ -108,8 +116,13 @@ class Replay:
         """Yield the work of each step, and None whenever the replay is ready."""
         old = self._history.segments
         self._writer = SegmentWriter((yield from old.prefix(kept_count)))
+        group: list[Segment] = []
         for segment in old.all[kept_count:]:
-            yield from self._replace_segment(segment)
+            group.append(segment)
+            is_long = 4 * (segment.end - group[0].start) >= 3 * self._writer.size
+            if is_long or segment is old.all[-1]:
+                yield from self._replace_segments(group)
+                group = []
         while True:
             self._reader.admit(self.cursor)
             live_count = self._live.engine.position - self._live_position()
@@ -121,26 +134,24 @@ class Replay:
                 limit = min(self._writer.size, (spare + 1) // 2 if is_mixed else spare)
                 yield from self._replace_live_commands(limit)
 
-    def _replace_segment(self, segment: Segment) -> Iterator[int]:
-        rows, done = segment.rows(), 0
-
-        @cache
-        def decoded() -> MatchingEngine:
-            return segment.decode(self._history.segments.market)
-
-        def source(first: int) -> Source:
-            return lambda: (decoded(), decoded().first_position + first)
-
-        while self.cursor < segment.last_key:
+    def _replace_segments(self, group: list[Segment]) -> Iterator[int]:
+        """Replace consecutive old segments, as if they were one."""
+        blocks = [block for segment in group for block in segment.blocks]
+        source = partial(decode_range, blocks, self._history.segments.market)
+        rows, done, last_key = list[Row](), 0, group[-1].last_key
+        for block in blocks:
+            rows += block.rows()
+            yield (block.end - block.start) // 8
+        while self.cursor < last_key:
             self._reader.admit(self.cursor)
-            late, is_all = self._reader.take(segment.last_key, self._writer.size)
-            self.cursor = segment.last_key if is_all else key_of(late[-1])
-            old = rows[done : count_through(rows, self.cursor)]
-            merged = self._merge(old, late, segment.start + done)
-            if not late and len(merged) == len(rows):
-                yield from self._rewrite(segment, rows, source(0))
+            late, is_all = self._reader.take(last_key, self._writer.size)
+            self.cursor = last_key if is_all else key_of(late[-1])
+            old, start = rows[done : count_through(rows, self.cursor)], group[0].start + done
+            merged = self._merge(old, late, start)
+            if not late and len(merged) == len(rows) == len(group[0]):
+                yield from self._rewrite(group[0], rows, source)
             else:
-                yield from self._write(merged, old, source(done))
+                yield from self._write(merged, old, source, start)
             done += len(old)
 
     def _replace_live_commands(self, limit: int) -> Iterator[int]:
@@ -151,7 +162,7 @@ class Replay:
         self.cursor = key_of(max(old[-1:] + late[-1:]) if is_all else late[-1])
         old = old[: count_through(old, self.cursor)]
         merged = self._merge(old, late, live.offset + first)
-        yield from self._write(merged, old, lambda: (live.engine, first))
+        yield from self._write(merged, old, lambda _: live.engine, live.offset + first)
 
     def _live_position(self) -> int:
         """Return the position of the live engine's first command after the cursor."""
@@ -173,26 +184,31 @@ class Replay:
         engine = yield from self._writer.write(rows, segment)
         is_same = self._writer.segments.all[-1].has_results_of(segment) and not self._redated
         if self.changes is not None and not is_same:
-            old_engine, first = source()
-            yield len(rows)
-            self._compare(old_engine, range(first, first + len(rows)), engine)
-            yield len(rows)
+            yield from self._compare_in_steps(rows, engine, rows, source, segment.start)
 
-    def _write(self, rows: list[Row], old: list[Row], source: Source) -> Iterator[int]:
-        """Append segments with these rows, which replace the ``old`` ones."""
-        pieces, done = [*split(rows, self._writer.size)] or [[]], 0
-        for piece in pieces:
+    def _write(self, rows: list[Row], old: list[Row], source: Source, start: int) -> Iterator[int]:
+        """Append segments with these rows, which replace the ``old`` ones from index ``start``."""
+        for piece, replaced in _pair(rows, old, self._writer.size):
             engine = yield from self._writer.write(piece)
-            end = len(old) if piece is pieces[-1] else count_through(old, key_of(piece[-1]))
             if self.changes is not None:
-                old_engine, first = source()
-                self._compare(old_engine, range(first + done, first + end), engine)
-            yield 1 + end - done
-            done = end
+                yield from self._compare_in_steps(piece, engine, replaced, source, start)
+            start += len(replaced)
+            yield 1 + len(replaced) // 8
 
-    def _compare(self, old: MatchingEngine, positions: range, new: MatchingEngine) -> None:
+    def _compare_in_steps(
+        self, rows: list[Row], engine: MatchingEngine, old: list[Row], source: Source, start: int
+    ) -> Iterator[int]:
+        """Compare all ``rows`` of an engine with the ``old`` ones, which begin at ``start``."""
+        new_start = engine.offset + engine.first_position
+        for piece, replaced in _pair(rows, old, self._history.segments.windows.segment):
+            old_indices = range(start, start := start + len(replaced))
+            new_indices = range(new_start, new_start := new_start + len(piece))
+            self._compare(source(old_indices), old_indices, engine, new_indices)
+            yield max(len(piece), len(replaced))
+
+    def _compare(self, old: Reports, old_indices: range, new: Reports, new_indices: range) -> None:
         assert self.changes is not None
-        old_events, new_events = changed_between(old, positions, new, self._redated)
+        old_events, new_events = changed_between(old, old_indices, new, new_indices, self._redated)
         self.changes.old.extend(old_events)
         self.changes.new.extend(new_events)
 
@@ -215,11 +231,22 @@ class Replay:
             record_from=record_from,
         )
         if watched:
-            self._compare(old_engine, range(first, old_engine.position), live.engine)
+            old_indices = range(old_engine.offset + first, old_count)
+            new_indices = range(segments.command_count, self._history.command_count)
+            self._compare(old_engine, old_indices, live.engine, new_indices)
         old_engine.retire(is_final=False)
         update = live.report(changed_from, self.changes or Changes([], []), watched=watched)
         self._steps = iter(())  # which refers to this object
         return update, self._reader.rest()
+
+
+def _pair(rows: list[Row], old: list[Row], size: int) -> Iterator[tuple[list[Row], list[Row]]]:
+    """Split rows as ``split`` does, and yield each piece with the old rows that it replaces."""
+    pieces, done = [*split(rows, size)] or [[]], 0
+    for piece in pieces:
+        end = len(old) if piece is pieces[-1] else count_through(old, key_of(piece[-1]))
+        yield piece, old[done:end]
+        done = end
 
 
 def _without_void(rows: list[Row], voids: Mapping[LogId, MergeKey]) -> list[Row]:

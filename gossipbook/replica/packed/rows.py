@@ -1,21 +1,19 @@
 """Rows: commands with their timestamps. Rows sort in merge order, and pack into bytes."""
 
-import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate, chain, groupby, islice, repeat
-from operator import itemgetter, sub
+from itertools import accumulate, chain, groupby, zip_longest
+from operator import getitem, itemgetter, sub
 from typing import Any, TypeAlias
 
-import cbor2
-
+from gossipbook.book.export import Commands
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
-from gossipbook.replica.market import CorruptHistory
+from gossipbook.replica.packed.compression import pack_columns, unpack_columns
 from gossipbook.replica.revisions.market_table import Revision
 
 Row: TypeAlias = tuple[int, Key, Instruction]
@@ -26,6 +24,7 @@ END: MergeKey = (1 << 64, PeerId(b""), 0)
 """Merge keys before and after those of all entries."""
 
 _KINDS = {len(kind._fields): kind for kind in (Placement, Cancellation, Replacement)}
+_SLICES = {length: slice(length) for length in _KINDS}
 _SEQ_MASK = (1 << 32) - 1  # no memory holds a longer log
 
 
@@ -103,18 +102,30 @@ def play(engine: MatchingEngine, rows: Iterable[Row]) -> None:
 
 def pack_rows(rows: Sequence[Row], numbers: Mapping[LogId, int]) -> bytes:
     """Pack at least one row. ``numbers`` has each log's index in a table."""
-    hlcs, keys, commands = zip(*rows, strict=True)
+    hlcs, keys, instructions = zip(*rows, strict=True)
+    return pack_commands(Commands(hlcs, keys, instructions), key_codes(keys, numbers))
+
+
+def pack_commands(commands: Commands, codes: Sequence[int]) -> bytes:
+    """Pack commands whose keys have these codes."""
+    hlcs, _, instructions = commands
     gaps = [*map(sub, hlcs, (0, *hlcs))]
-    lengths = bytes(map(len, commands))
-    return pack([gaps, key_codes(keys, numbers), lengths, [*chain.from_iterable(commands)]])
+    fields = zip_longest(*instructions, fillvalue=0)
+    return pack_columns([gaps[:1], gaps[1:], codes, bytes(map(len, instructions)), *fields])
 
 
 def unpack_rows(data: bytes, authors: Sequence[LogId]) -> list[Row]:
     """Return the rows that were packed with this table of logs. Raises CorruptHistory."""
-    gaps, codes, lengths, fields = unpack(data)
+    return [*zip(*unpack_commands(data, authors), strict=True)]
+
+
+def unpack_commands(data: bytes, authors: Sequence[LogId]) -> Commands:
+    """As ``unpack_rows``, in columns."""
+    first, gaps, codes, lengths, *fields = unpack_columns(data)
     kinds: Iterator[Any] = map(_KINDS.__getitem__, lengths)
-    commands = map(tuple.__new__, kinds, map(islice, repeat(iter(fields)), lengths))
-    return [*zip(accumulate(gaps), keys_of(codes, authors), commands, strict=True)]
+    values = map(getitem, zip(*fields, strict=True), map(_SLICES.__getitem__, lengths))
+    hlcs = [*accumulate(chain(first, gaps))]
+    return Commands(hlcs, keys_of(codes, authors), [*map(tuple.__new__, kinds, values)])
 
 
 def key_codes(keys: Iterable[Key], numbers: Mapping[LogId, int]) -> list[int]:
@@ -132,8 +143,13 @@ def _further_code(key: PeerId, number: int, numbers: Mapping[LogId, int]) -> int
     return numbers[log] << 40 | seq << 8
 
 
-def keys_of(codes: Iterable[int], authors: Sequence[LogId]) -> list[Key]:
-    starts = [numbered(log, 0) for log in authors]
+def codes_of_log(number: int) -> range:
+    """Return the codes that the keys of a log can have, given its index in the table."""
+    return range(number << 40, number + 1 << 40)
+
+
+def keys_of(codes: Sequence[int], authors: Sequence[LogId]) -> list[Key]:
+    starts = {number: numbered(authors[number], 0) for number in {code >> 40 for code in codes}}
     keys = []
     for code in codes:
         author, first_number = starts[code >> 40]
@@ -141,9 +157,14 @@ def keys_of(codes: Iterable[int], authors: Sequence[LogId]) -> list[Key]:
     return keys
 
 
+def seq_in(code: int) -> int:
+    """Return the seq, within its log, of the key with this code."""
+    return code >> 8 & _SEQ_MASK
+
+
 def key_with(code: int, authors: Sequence[LogId]) -> Key:
     """Return the key with one code, at a cost that does not grow with the table."""
-    return *numbered(authors[code >> 40], code >> 8 & _SEQ_MASK), code & 255
+    return *numbered(authors[code >> 40], seq_in(code)), code & 255
 
 
 def logs_in(keys: Sequence[Key]) -> list[LogId]:
@@ -151,16 +172,3 @@ def logs_in(keys: Sequence[Key]) -> list[LogId]:
     logs: set[LogId] = {*map(itemgetter(0), keys)}
     logs.update([located(key, seq)[0] for key, seq, _ in keys if seq >= FIRST_FURTHER_NUMBER])
     return sorted(logs)
-
-
-def pack(value: object) -> bytes:
-    """Return lists of integers and bytes in compressed form, which includes a checksum."""
-    return zlib.compress(cbor2.dumps(value), 1)
-
-
-def unpack(data: bytes) -> Any:
-    """Return the value that was given to ``pack``. Raises CorruptHistory."""
-    try:
-        return cbor2.loads(zlib.decompress(data))
-    except zlib.error as error:
-        raise CorruptHistory(f"packed history fails its checksum ({error})") from None

@@ -1,21 +1,32 @@
 """A segment: a snapshot of a book, the commands that follow it, and their results.
 
-A read decodes the segment into an engine of its own, without matching. That takes milliseconds, too
-long for a single item. So what is rare in a segment is also kept in decoded form, as its excerpt.
+Only a replay needs the snapshot. A small read looks up a table, and decodes a block at most::
+
+    outcome of a command     places  --> block
+    an author's fills        traders --> blocks
+    status of an old order   closed
+
+Matching asks what has become of old orders and calls. Those tables are not compressed.
 """
 
 import zlib
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate
-from operator import itemgetter, sub
+from itertools import chain, compress
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from gossipbook.book.accounts import NOTHING, AuthorTotals
-from gossipbook.book.events import Event, Fill, OrderStatus, Trade
-from gossipbook.book.handoff import Results
+from gossipbook.book.export import (
+    REJECTED,
+    RESTING,
+    ClosedOrder,
+    Export,
+    RestoredCommands,
+    traders_in,
+)
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS
@@ -24,35 +35,35 @@ from gossipbook.encoding import Encodable
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
-from gossipbook.log.clock import hlc_counter, hlc_milliseconds
 from gossipbook.log.entry import MergeKey
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, key_of_log, located
+from gossipbook.replica.packed.blocks import Block, decode_blocks, pack_results
+from gossipbook.replica.packed.compression import pack, unpack
 from gossipbook.replica.packed.rows import (
+    START,
     Row,
+    codes_of_log,
     key_codes,
-    key_of,
     key_with,
-    keys_of,
     logs_in,
-    pack,
-    pack_rows,
-    unpack,
-    unpack_rows,
+    pack_commands,
+    seq_in,
 )
+from gossipbook.replica.packed.tables import (
+    Table,
+    pack_chunk,
+    pack_index,
+    pack_table,
+    place_in_index,
+    row_from,
+    rows_within,
+)
+from gossipbook.replica.packed.windows import Windows
 
-RESTING = 2
-"""The fate of an order that rests after a segment. That of a closed one is the last bit of its
-state: 0 if it was filled, and 1 if it was cancelled.
+RECORDS_PER_COMMAND = 4
+"""A block ends early once it has this many records for each command of a full one, so that a sweep
+of the book does not slow the reads of its neighbours.
 """
-
-
-class OwnExcerpt(NamedTuple):
-    """All that concerns this peer's key in a segment."""
-
-    trades: list[Trade]
-    fills: list[Fill]
-    closed: dict[Key, OrderStatus]
-    outcomes: dict[Key, Event]
 
 
 class Account(NamedTuple):
@@ -67,102 +78,87 @@ class Account(NamedTuple):
     traded: AuthorTotals
 
 
-class Excerpt(NamedTuple):
-    """What is rare in a segment. A field is None if it would be long."""
-
-    trades: list[Trade] | None
-    own: OwnExcerpt | None
-
-
-_NO_EXCERPT = Excerpt(None, None)
-
-
 @dataclass(slots=True, eq=False, repr=False)
 class Segment:
-    """The commands of a market in ``range(start, end)``. Only what it keeps for reads ever
-    changes. Methods raise CorruptHistory.
+    """The commands of a market in ``range(start, end)``. It never changes. Methods raise
+    CorruptHistory.
     """
 
-    start: int
-    end: int
     last_key: MergeKey
-    trade_count: int
-    is_timed: bool
     authors: tuple[LogId, ...]
     """The sorted table of logs to which the packed keys refer."""
+    blocks: tuple[Block, ...]
+    places: Table
+    """The code of each log's last command in each block, and the number of that block."""
+    traders: Table
+    """For each key and each block in which it has traded, the sum of the lowest code of its first
+    log and the number of that block; and that number.
+    """
+    closed: Table
+    """The code of each order that has closed here or was rejected, and its ``ClosedOrder``."""
+    orders: bytes
+    """An index with the key codes of the orders that have closed here, or rest afterwards."""
     snapshot: bytes
-    commands: bytes
     outcomes: bytes
-    results: bytes
     totals: bytes
-    orders: "array[int]"
-    """The sorted key codes of the orders that have closed here, or rest afterwards."""
     fates: bytes
-    closed_states: bytes
     first_calls: bytes
     """A ``_table`` of each call id's hash, its client id, and the code of its first command."""
     originals: bytes
     """A ``_table`` of each repeated order's code, and that of its original."""
+    start: int = field(init=False)
+    end: int = field(init=False)
+    trade_count: int = field(init=False)
     checksum: int = field(init=False)
     """Of all the fields above, from the moment at which they were made."""
-    excerpt: Excerpt | None = None
-    """None in a segment from a summary, until it is first decoded."""
-    read_statuses: dict[Key, OrderStatus | None] = field(default_factory=dict)
-    read_outcomes: dict[Key, Event | None] = field(default_factory=dict)
-    """These two have the answers to the latest reads of single items."""
 
     def __post_init__(self) -> None:
-        numbers = self.start, self.end, self.last_key, self.trade_count, self.is_timed
+        self.start, self.end = self.blocks[0].start, self.blocks[-1].end
+        self.trade_count = sum([block.trade_count for block in self.blocks])
         self.checksum = 0
-        for part in (repr(numbers).encode(), *self.authors, *self._parts, bytes(self.orders)):
-            self.checksum = zlib.crc32(part, self.checksum)
+        for part in (*self.last_key, *self.authors, *self._parts):
+            self._add_to_checksum(part)
+        for row in chain(*self._tables):
+            for part in row:
+                self._add_to_checksum(part)
+
+    def _add_to_checksum(self, part: int | bytes) -> None:
+        self.checksum = zlib.crc32(b"%d " % part if isinstance(part, int) else part, self.checksum)
 
     @property
     def _parts(self) -> tuple[bytes, ...]:
-        packed = self.snapshot, self.commands, self.outcomes, self.results, self.totals
-        return *packed, self.fates, self.closed_states, self.first_calls, self.originals
+        packed = self.orders, self.snapshot, self.outcomes, self.totals
+        return *packed, self.fates, self.first_calls, self.originals
+
+    @property
+    def _tables(self) -> tuple[tuple[tuple[int | bytes, ...], ...], ...]:
+        blocks = tuple([block.fields() for block in self.blocks])
+        return blocks, self.places, self.traders, self.closed
 
     def fields(self) -> list[Encodable]:
         """Return the fields for a summary."""
-        flags = int(self.is_timed), int(self.excerpt != _NO_EXCERPT)
-        numbers = self.start, self.end, self.trade_count, *flags, self.checksum
-        orders = zlib.compress(array("Q", map(sub, self.orders, (0, *self.orders))), 1)
-        return [*numbers, *self.last_key, self.authors, orders, *self._parts]
+        return [self.checksum, *self.last_key, self.authors, *self._tables, *self._parts]
 
     @staticmethod
     def of_fields(
         fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[LogId]]
     ) -> "Segment":
         """Return the segment with these ``fields``. Raises EncodingError."""
-        if [*map(type, fields)] != [*[int] * 7, bytes, int, list, *[bytes] * 10]:
-            raise EncodingError("a segment of a summary is malformed")
-        start, end, trade_count, is_timed, has_excerpt, checksum, *rest = fields
-        hlc, author, seq, authors, *packed = rest
-        gaps, snapshot, commands, outcomes, results, totals, fates, closed_states, *calls = packed
-        first_calls, originals = calls
         try:
-            orders = array("Q", accumulate(array("Q", zlib.decompress(gaps))))
-        except (zlib.error, ValueError, OverflowError) as error:
-            raise EncodingError(f"the orders of a segment are malformed: {error}") from None
-        segment = Segment(
-            start=start,
-            end=end,
-            last_key=(hlc, author, seq),
-            trade_count=trade_count,
-            is_timed=bool(is_timed),
-            authors=tuple(read_keys(authors)),
-            snapshot=snapshot,
-            commands=commands,
-            outcomes=outcomes,
-            results=results,
-            totals=totals,
-            orders=orders,
-            fates=fates,
-            closed_states=closed_states,
-            first_calls=first_calls,
-            originals=originals,
-            excerpt=None if has_excerpt else _NO_EXCERPT,
-        )
+            checksum, hlc, author, seq, logs, blocks, *rest = fields
+            authors = tuple(read_keys(logs))
+            places, traders, closed = (tuple(map(tuple, table)) for table in rest[:3])
+            segment = Segment(
+                (hlc, author, seq),
+                authors,
+                tuple([Block(authors, *block) for block in blocks]),
+                places,
+                traders,
+                closed,
+                *rest[3:],
+            )
+        except (ValueError, TypeError, IndexError) as error:
+            raise EncodingError(f"a segment of a summary is malformed: {error}") from None
         if segment.checksum != checksum:
             raise EncodingError("a segment was corrupt before it was summarized")
         return segment
@@ -171,7 +167,7 @@ class Segment:
         return self.end - self.start
 
     def rows(self) -> list[Row]:
-        return unpack_rows(self.commands, self.authors)
+        return [row for block in self.blocks for row in block.rows()]
 
     def accounts(self) -> Iterator[Account]:
         for author, row in zip(self.authors, unpack(self.totals), strict=True):
@@ -180,7 +176,7 @@ class Segment:
 
     def fate_of(self, key: Key) -> int | None:
         """Return what has become of an order; None unless it has closed here, or still rests."""
-        at = _index_in(self.orders, self._code_of(key))
+        at = place_in_index(self.orders, self._code_of(key))
         return None if at is None else self.fates[at]
 
     def first_call(self, author: PeerId, call_id: int) -> Key | None:
@@ -212,78 +208,183 @@ class Segment:
         (code,) = key_codes([key], {log: number})
         return code
 
+    def block_with(self, key: Key) -> Block | None:
+        """Return the only block that can have this command, if there is one."""
+        row = row_from(self.places, self._code_of(key))
+        return None if row is None else self.blocks[row[1]]
+
+    def blocks_with_trades(self, author: PeerId | None) -> Iterator[Block]:
+        """Yield the blocks in which this key or anybody has traded, newest first."""
+        if author is None:
+            yield from filter(attrgetter("trade_count"), reversed(self.blocks))
+        elif (number := _index_in(self.authors, author)) is not None:
+            for _, block_number in rows_within(self.traders, codes_of_log(number)):
+                yield self.blocks[block_number]
+
+    def closed_order(self, key: Key) -> ClosedOrder | None:
+        """Return an order that has closed here, or was rejected; None for any other key."""
+        code = self._code_of(key)
+        row = row_from(self.closed, code)
+        return None if row is None or row[0] != code else tuple(row[1:])
+
+    def closed_orders(self, author: PeerId) -> Iterator[Iterator[tuple[Key, ClosedOrder]]]:
+        """Yield each ``closed_order`` of each of a key's logs, newest first."""
+        for number, log in enumerate(self.authors):
+            if key_of_log(log) == author:
+                rows = rows_within(self.closed, codes_of_log(number))
+                yield ((key_with(row[0], self.authors), row[1:]) for row in rows)
+
+    def closings(self, author: PeerId, market: Market) -> list[tuple[int, Key]]:
+        """Return the ``closings`` of the engine that had these commands."""
+
+        def has_closed(key: Key) -> bool:
+            return self.fate_of(key) not in (None, RESTING)
+
+        return [*self.decode(market).closings_among(author, has_closed)]
+
     def has_results_of(self, other: "Segment") -> bool:
         """Return whether the same commands have had the same effects in another segment."""
-        is_same = (self.outcomes, self.results) == (other.outcomes, other.results)
-        return is_same and self.authors == other.authors
+        ours, theirs = ([block.results for block in segment.blocks] for segment in (self, other))
+        return ours == theirs and self.authors == other.authors
 
-    def unpack_results(self) -> Results:
-        record_counts, keys, codes, lots = unpack(self.results)
-        states = zip(keys_of(self.orders, self.authors), unpack(self.closed_states), strict=True)
-        closed = {key: state for key, state in states if state is not None}
-        keys = keys_of(keys, self.authors)
-        outcomes = unpack(self.outcomes)
-        return Results(outcomes, record_counts, keys, codes, lots, closed, self.is_timed)
+    def has_content_of(self, other: "Segment") -> bool:
+        """Like ``has_results_of``, and also compare what is derived from the results. The calls do
+        not count: an engine may or may not list one that an earlier segment has.
+        """
+        derived = attrgetter("places", "traders", "closed", "orders", "fates", "outcomes")
+        ours, theirs = ([row.traded for row in segment.accounts()] for segment in (self, other))
+        return self.has_results_of(other) and derived(self) == derived(other) and ours == theirs
 
-    def decode(self, market: Market) -> MatchingEngine:
-        """Return an engine with this segment's history, for queries."""
-        results = self.unpack_results()
-        hlcs, command_keys, commands = zip(*self.rows(), strict=True)
-        engine = MatchingEngine(market, begin=unpack(self.snapshot))
-        times_ms, counters = map(hlc_milliseconds, hlcs), map(hlc_counter, hlcs)
-        engine.restore(command_keys, commands, times_ms, counters, results)
-        return engine
+    def decode(self, market: Market) -> RestoredCommands:
+        """Return this segment's whole history."""
+        return decode_blocks(self.blocks, market)
 
 
 def pack_segment(
     engine: MatchingEngine,
-    rows: Sequence[Row],
+    end: int,
     *,
     snapshot: bytes,
+    windows: Windows,
     same: Segment | None = None,
-) -> Segment:
-    """Return the segment of an engine that began at the packed ``snapshot``, and has applied
-    ``rows``. ``same`` is a segment with these rows, if there is one.
+) -> Generator[int, None, Segment]:
+    """Return the segment of an engine's commands before position ``end``, and yield the work of
+    each step. Later commands may change between two steps.
+
+    The engine began at the packed ``snapshot``. ``same`` is a segment with these commands, if there
+    is one.
     """
-    results = engine.export()
-    traded: Mapping[Any, AuthorTotals] = engine.all_totals()
-    command_keys = [*map(itemgetter(1), rows)]
-    calls = engine.applied_calls()
-    firsts, originals = calls.firsts, calls.originals
-    authors = tuple(logs_in([*command_keys, *results.keys, *originals.values()]))
+    export, scan = Export(engine, end), end // 16  # the work of a quick pass over everything
+    firsts, originals = engine.applied_calls().tables_before(end)
+    yield 2 * scan
+    authors = tuple(logs_in([*export.keys(), *originals.values()]))
     numbers = {author: number for number, author in enumerate(authors)}
-    last_seqs = _last_seqs(command_keys)
-    states = _states_by_code(engine, results.closed, numbers)
-    orders = sorted(states)
-    closed_states = [*map(states.__getitem__, orders)]
-    record_keys = key_codes(results.keys, numbers)
-    trade_count = sum(map((0).__lt__, results.codes))
+    yield scan
+    writer = _BlockWriter(authors, numbers, same if same and same.authors == authors else None)
+    while export.position < end:
+        yield writer.add(export, engine, windows.block) // 2
+    orders, fates, closed = yield from _order_tables(export, numbers, windows)
     client_ids = [call_id >> HASH_BITS for _, call_id in firsts]
+    hashes = [call_id & HASH_MASK for _, call_id in firsts]
+    first_calls = _table(hashes, client_ids, key_codes(firsts.values(), numbers))
+    yield len(firsts) // 2
     by_id = sorted(zip(map(itemgetter(0), firsts), client_ids, strict=True), key=itemgetter(1))
     highest: dict[LogId, int] = dict(by_id)
+    traded: Mapping[Any, Sequence[int]] = engine.accounts.totals_before(end)
     accounts = [
-        [last_seqs.get(log, -1), highest.get(log, 0), *traded.get(log, NOTHING)] for log in authors
+        [writer.last_seqs.get(number, -1), highest.get(log, 0), *traded.get(log, NOTHING)]
+        for number, log in enumerate(authors)
     ]
-    hashes = [call_id & HASH_MASK for _, call_id in firsts]
-    end = engine.totals.commands
+    yield scan
     return Segment(
-        start=end - len(rows),
-        end=end,
-        last_key=key_of(rows[-1]),
-        trade_count=trade_count,
-        is_timed=results.is_timed,
+        last_key=writer.last_key,
         authors=authors,
+        blocks=tuple(writer.blocks),
+        places=pack_table(writer.places, windows.block),
+        traders=pack_table(writer.traders, windows.block),
+        closed=closed,
+        orders=orders,
         snapshot=snapshot,
-        commands=same.commands if same and same.authors == authors else pack_rows(rows, numbers),
-        outcomes=pack(results.outcomes),
-        results=pack([results.record_counts, record_keys, results.codes, results.lots]),
+        outcomes=pack(engine.outcome_codes()[: end - engine.first_position]),
         totals=pack(accounts),
-        orders=array("Q", orders),
-        fates=bytes([RESTING if state is None else state & 1 for state in closed_states]),
-        closed_states=pack(closed_states),
-        first_calls=_table(hashes, client_ids, key_codes(firsts.values(), numbers)),
+        fates=fates,
+        first_calls=first_calls,
         originals=_table(key_codes(originals, numbers), key_codes(originals.values(), numbers)),
     )
+
+
+class _BlockWriter:
+    """Packs the blocks of a segment, and collects the rows of the tables that lead to them."""
+
+    def __init__(
+        self, authors: Sequence[LogId], numbers: Mapping[LogId, int], same: Segment | None
+    ) -> None:
+        self._authors = authors
+        self._numbers = numbers
+        self._packed: dict[tuple[int, int], bytes] = {}  # by their range within the segment
+        if same is not None:
+            for block in same.blocks:
+                self._packed[block.start - same.start, block.end - same.start] = block.commands
+        self.blocks: list[Block] = []
+        self.places: dict[int, int] = {}
+        self.traders: dict[int, int] = {}
+        self.last_seqs: dict[int, int] = {}
+        """By the number of each log."""
+        self.last_key = START
+
+    def add(self, export: Export, engine: MatchingEngine, size: int) -> int:
+        """Pack the next block, and return the number of its commands."""
+        start, number, numbers = export.position, len(self.blocks), self._numbers
+        commands, results = export.next_run(
+            command_count=size, record_count=RECORDS_PER_COMMAND * size
+        )
+        end, codes = export.position, key_codes(commands.keys, numbers)
+        packed = self._packed.get((start - engine.first_position, end - engine.first_position))
+        block = Block(
+            authors=self._authors,
+            start=engine.offset + start,
+            end=engine.offset + end,
+            trade_count=sum(map((0).__lt__, results.codes)),
+            is_timed=int(engine.is_timed),
+            commands=packed or pack_commands(commands, codes),
+            results=pack_results(results, numbers),
+        )
+        self.blocks.append(block)
+        for log_number, code in {code >> 40: code for code in codes}.items():
+            self.places[code], self.last_seqs[log_number] = number, seq_in(code)
+        if block.trade_count:
+            for author in traders_in(commands, results):
+                self.traders[codes_of_log(numbers[author]).start + number] = number
+        author, seq, _ = commands.keys[-1]
+        self.last_key = commands.hlcs[-1], author, seq
+        return end - start
+
+
+def _order_tables(
+    export: Export, numbers: Mapping[LogId, int], windows: Windows
+) -> Generator[int, None, tuple[bytes, bytes, Table]]:
+    """Return a segment's ``orders``, ``fates`` and ``closed``. Yields the work of each step."""
+    keys = [key for key in export.initial_keys if key[0] in numbers]
+    keys = [key for key in keys if key[1] < FIRST_FURTHER_NUMBER or _log_of(key) in numbers]
+    keys += export.placed_keys
+    codes, fates = list[int](), bytearray()
+    for at in range(0, len(keys), windows.step):
+        part = keys[at : at + windows.step]
+        codes += key_codes(part, numbers)
+        fates += export.fates_of(part)
+        yield len(part) // 8
+    ranking = sorted(range(len(codes)), key=codes.__getitem__)
+    yield len(codes) // 8
+    fates = bytearray(map(fates.__getitem__, ranking))
+    orders = pack_index([*map(codes.__getitem__, compress(ranking, map(REJECTED.__ne__, fates)))])
+    places, closed = [*compress(ranking, map(RESTING.__ne__, fates))], []
+    yield len(codes) // 8
+    for at in range(0, len(places), windows.block):
+        chunk = places[at : at + windows.block]
+        columns = zip(*export.closed_orders(map(keys.__getitem__, chunk)), strict=True)
+        closed.append(pack_chunk([[*map(codes.__getitem__, chunk)], *columns], gradual=3))
+        yield len(chunk) // 2
+    return orders, bytes(fates).replace(bytes([REJECTED]), b""), tuple(closed)
 
 
 def _table(keys: Sequence[int], *others: Sequence[int]) -> bytes:
@@ -307,45 +408,6 @@ def _index_in(items: Sequence[Any], item: object) -> int | None:
     return at if at < len(items) and items[at] == item else None
 
 
-def _last_seqs(keys: Sequence[Key]) -> dict[LogId, int]:
-    """Return the seq of the last command of each log."""
-    last_seqs: dict[LogId, int] = {key: seq for key, seq, _ in keys if seq < FIRST_FURTHER_NUMBER}
-    last_seqs.update([located(key, seq) for key, seq, _ in keys if seq >= FIRST_FURTHER_NUMBER])
-    return last_seqs
-
-
-def _states_by_code(
-    engine: MatchingEngine, closed: Mapping[Key, int], numbers: Mapping[LogId, int]
-) -> dict[int, int | None]:
-    """Return the state of each closed order, and None for the resting ones of these logs."""
-    own = [key for key in engine.resting_keys() if key[0] in numbers]
-    resting = [key for key in own if located(key[0], key[1])[0] in numbers]
-    states: dict[int, int | None] = dict.fromkeys(key_codes(resting, numbers))
-    states.update(zip(key_codes(closed, numbers), closed.values(), strict=True))
-    return states
-
-
-def excerpt_of(
-    segment: Segment, engine: MatchingEngine, *, owner: PeerId | None, sparse: int
-) -> Excerpt:
-    """Return what occurs once in ``sparse`` commands at most. ``engine`` has the history."""
-    limit = len(segment) // sparse
-    own = None
-    if owner is not None and owner in segment.authors:
-        own = _own_excerpt(engine, owner, 2 * limit)
-    return Excerpt(engine.trades() if 0 < segment.trade_count <= limit else None, own)
-
-
-def _own_excerpt(engine: MatchingEngine, owner: PeerId, limit: int) -> OwnExcerpt | None:
-    if (command_keys := engine.few_keys_of(owner, limit)) is None:
-        return None
-    fills = engine.fills(owner, last=limit + 1)
-    if len(fills) > limit:
-        return None
-    outcomes = {key: engine.outcome(key) for key in command_keys}
-    return OwnExcerpt(
-        trades=engine.trades(author=owner),
-        fills=fills,
-        closed={order.order_id[1:]: order for order in engine.closed_by(owner, None)},
-        outcomes={key: event for key, event in outcomes.items() if event is not None},
-    )
+def _log_of(key: Key) -> LogId:
+    log, _ = located(key[0], key[1])
+    return log

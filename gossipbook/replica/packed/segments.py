@@ -9,6 +9,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
+from gossipbook.book.export import RESTING
 from gossipbook.book.handoff import Past
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
@@ -19,8 +20,9 @@ from gossipbook.log.entry import MergeKey
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, is_first_log, key_of_log, located
 from gossipbook.replica.market import CorruptHistory, UnsealedPast
 from gossipbook.replica.packed.call_index import CallIndex
-from gossipbook.replica.packed.rows import Row, pack, play, unpack
-from gossipbook.replica.packed.segment import RESTING, Segment, excerpt_of, pack_segment
+from gossipbook.replica.packed.compression import pack, unpack
+from gossipbook.replica.packed.rows import play
+from gossipbook.replica.packed.segment import Segment, pack_segment
 from gossipbook.replica.packed.windows import Windows
 
 _NO_SNAPSHOT = pack(b"")
@@ -39,9 +41,8 @@ class Visit(NamedTuple):
 class Segments:
     """A market's segments, oldest first. Methods that decode raise CorruptHistory."""
 
-    def __init__(self, market: Market, *, owner: PeerId | None, windows: Windows) -> None:
+    def __init__(self, market: Market, *, windows: Windows) -> None:
         self.market = market
-        self.owner = owner
         self.windows = windows
         self.all: list[Segment] = []
         self.traded: dict[PeerId, AuthorTotals] = {}
@@ -100,27 +101,34 @@ class Segments:
         """Return the size for a segment that begins where this engine does."""
         return max(self.windows.segment, self.windows.per_resting * engine.first_position)
 
-    def append(
-        self, engine: MatchingEngine, rows: Sequence[Row], same: Segment | None = None
-    ) -> MatchingEngine:
-        """Pack the next segment, and return the engine that follows it. ``same`` is as for
-        ``pack_segment``. Of ``engine``, which has applied ``rows``, only the history stays.
+    def pack_next(
+        self, engine: MatchingEngine, end: int, same: Segment | None = None
+    ) -> Generator[int, None, Segment]:
+        """Return the segment that follows the present ones, as ``pack_segment`` does. A large book
+        is encoded ahead, which shortens ``append``.
+        """
+        windows, snapshot = self.windows, self.snapshot
+        segment = yield from pack_segment(
+            engine, end, snapshot=snapshot, windows=windows, same=same
+        )
+        if (resting_count := engine.resting_count) > windows.in_place:
+            while count := engine.encode_ahead(windows.step):
+                yield count // 2
+            yield resting_count
+        return segment
+
+    def append(self, segment: Segment, engine: MatchingEngine) -> MatchingEngine:
+        """Add the segment with all of an engine's commands, and return the engine that follows it.
+        Of the old one, only the history stays, and the caller must retire it.
 
         Raises an exception, and changes nothing, if the book is corrupt.
         """
-        segment = pack_segment(engine, rows, snapshot=self.snapshot, same=same)
-        self.add_excerpt(segment, engine)
         snapshot, successor = engine.rotate()
-        engine.retire(is_final=False)
         self._index(segment)
         self.snapshot = pack(snapshot)
         self._outcomes += engine.outcome_codes()
         successor.follow(self._past)
         return successor
-
-    def add_excerpt(self, segment: Segment, engine: MatchingEngine) -> None:
-        """Give a segment its excerpt, from the engine that has its history."""
-        segment.excerpt = excerpt_of(segment, engine, owner=self.owner, sparse=self.windows.sparse)
 
     def restore(self, segments: Sequence[Segment], snapshot: bytes) -> None:
         """Give an empty object the segments of a summary, and the book after them."""
@@ -142,23 +150,21 @@ class Segments:
             self._keys_with_further_logs = self._keys_with_further_logs.union(further)
         self.all.append(segment)
 
-    def verify_next(self) -> Iterator[None]:
-        """Match the first segment that is not verified in a fresh engine, and yield after each
-        step. Raises CorruptHistory unless that has the same results, and leaves the same book.
+    def verify_next(self) -> Iterator[int]:
+        """Match the first segment that is not verified in a fresh engine, and yield the work of
+        each step. Raises CorruptHistory unless that has the same results, and leaves the same book.
         """
         count = self.verified_count + 1
         segment = self.all[count - 1]
         after = self.all[count].snapshot if count < len(self.all) else self.snapshot
         engine = _engine(self.market, segment.snapshot, self._past_before(count - 1))
-        rows = segment.rows()
-        for at in range(0, len(rows), self.windows.step):
-            yield
-            play(engine, rows[at : at + self.windows.step])
-        yield
-        results = engine.export()._replace(is_timed=segment.is_timed)
-        is_same = results == segment.unpack_results() and engine.snapshot() == unpack(after)
-        traded = {author: totals for author, *_, totals in segment.accounts() if totals != NOTHING}
-        if not is_same or traded != engine.all_totals():
+        for block in segment.blocks:
+            yield block.end - block.start
+            play(engine, block.rows())
+        again = yield from pack_segment(
+            engine, engine.position, snapshot=segment.snapshot, windows=self.windows, same=segment
+        )
+        if not again.has_content_of(segment) or engine.snapshot() != unpack(after):
             raise CorruptHistory(f"commands {segment.start} to {segment.end} had other results")
         engine.retire()
         self.verified_count = count

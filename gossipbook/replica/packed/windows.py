@@ -39,10 +39,8 @@ class Windows(NamedTuple):
     """Orders in transit may precede the commands of this period. A live engine keeps them too, up
     to twice ``kept``.
     """
-    decoded: int = 32_768
-    """The size of the decoded segments that a replica keeps for reads."""
-    sparse: int = 128
-    """A segment has an excerpt of whatever occurs at most once in this many commands."""
+    block: int = 256
+    """The most commands, or rows of a table, that a small read unpacks at once."""
     store_bytes: int = 1_048_576
     """A larger store is packed while it is read."""
     uncached: int = 1_024

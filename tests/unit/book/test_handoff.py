@@ -36,8 +36,8 @@ def model():
 
 
 def successor_of(engine):
-    results, successor = engine.export(), engine.successor()
-    successor.follow(Past(results.outcomes, results.closed.get, engine.all_totals()))
+    closed, successor = dict(engine.closed_orders()), engine.successor()
+    successor.follow(Past(engine.outcome_codes(), closed.get, engine.all_totals()))
     return successor
 
 
@@ -53,18 +53,3 @@ def test_successor_with_a_past_has_the_events_and_root_of_one_engine(count):
 def test_successor_without_a_past_has_forgotten_the_closed_orders():
     second = matched(matched(MatchingEngine(MARKET), COMMANDS[:5]).successor(), COMMANDS[5:])
     assert [second.outcome((A, seq, 0)).reason for seq in (4, 5)] == ["unknown-order"] * 2
-
-
-@pytest.mark.parametrize("count", [0, 3])
-def test_restored_engine_answers_queries_without_matching(count):
-    first, later = matched(MatchingEngine(MARKET), COMMANDS[:count]), COMMANDS[count:]
-    restored = MatchingEngine(MARKET, begin=first.snapshot())
-    results, naive = matched(successor_of(first), later).export(), model()
-    keys, commands = zip(*later, strict=True)
-    restored.restore(keys, commands, [1_000] * len(later), [0] * len(later), results)
-    expected = [event for events in naive.events[count:] for event in events]
-    assert events_of(restored, restored.first_position) == expected
-    assert [trade.quantity for trade in restored.trades()] == [2, 1, 4]
-    assert not any(trade.final for trade in restored.trades())
-    states = [restored.order((A, seq, 0)).state for seq in range(3)]
-    assert states == ["filled", "filled", "cancelled"]

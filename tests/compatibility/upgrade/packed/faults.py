@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from gossipbook.book.export import RESTING
 from gossipbook.replica.packed import replay, segments
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
 from gossipbook.replica.packed.reads import PackedReads
-from gossipbook.replica.packed.segment import RESTING
 
 
 def packing_confuses_filled_and_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -15,7 +15,7 @@ def packing_confuses_filled_and_cancelled(monkeypatch: pytest.MonkeyPatch) -> No
     pack_segment = segments.pack_segment
 
     def faulty(*arguments, **options):
-        segment = pack_segment(*arguments, **options)
+        segment = yield from pack_segment(*arguments, **options)
         fates = [fate if fate == RESTING else 1 - fate for fate in segment.fates]
         return replace(segment, fates=bytes(fates))
 

@@ -38,7 +38,7 @@ WINDOW_CHOICES = {
     "tidy": (1, 7),
     "recent_ms": (0, 5_000, 5_000),
     "recent_bytes": (0, 300, 9_999),
-    "sparse": (1, 2, 128),
+    "block": (1, 2, 128),
 }
 
 

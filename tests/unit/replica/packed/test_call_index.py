@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 from reference.authors import TestAuthor, at, buy
-from support.old_replicas import OldReplica, counting_segment_decodes
+from support.old_replicas import OldReplica, counting_block_decodes
 from support.tiny_windows import tiny_windows
 
 from gossipbook.book.payload import Cancellation
@@ -34,7 +34,7 @@ def with_falling_ids(count):
 def test_repeat_is_found_in_any_segment_without_decoding(client_id):
     old, _ = with_falling_ids(40)
     old.trade(4)
-    with counting_segment_decodes() as decode:
+    with counting_block_decodes() as decode:
         old.write(old.bot, buy(5), client_id=client_id)
     assert decode.call_count == 0 and reason_of(old, old.bot) == "repeated"
     old.check()

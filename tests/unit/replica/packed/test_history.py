@@ -3,9 +3,10 @@
 import pytest
 from reference.authors import TestAuthor, at, buy, sell
 from support.old_replicas import OldReplica
-from support.tiny_windows import TINY
+from support.tiny_windows import TINY, tiny_windows
 
 from gossipbook.book.payload import Cancellation
+from gossipbook.replica.packed.rows import START
 
 
 def test_young_market_is_not_packed(counts):
@@ -60,4 +61,41 @@ def test_cancel_of_a_packed_order_is_rejected_for_the_right_reason(old, seq, rea
 def test_slightly_late_order_is_applied_in_place(old, counts):
     old.receive(TestAuthor(3).write(buy(100), hlc=at(old.elapsed_ms - 1)))
     assert not old.replica.has_pending_work and not counts["swaps"]
+    old.check()
+
+
+def large_book_that_is_being_packed():
+    """Return a replica whose next segment needs several steps, after the first of them."""
+    with tiny_windows(per_resting=3, in_place=2, step=1):
+        old = OldReplica()
+    old.write(old.owner, *[sell(200)] * 20, *[sell(201)] * 20)
+    old.step_to_swap()
+    while old.history.packed_key == (old.history.segments.last_key or START):
+        old.trade(1)
+    return old
+
+
+@pytest.mark.long
+def test_orders_that_trade_while_a_segment_is_packed_still_rest_in_it():
+    old = large_book_that_is_being_packed()
+    count, steps = len(old.history.segments.all), 0
+    while len(old.history.segments.all) == count:
+        old.write(old.bot, buy(200), client_id=1 + steps)
+        steps += 1
+    assert steps > 2
+    old.trade(1)
+    list(old.packer.verify())
+    assert old.replica.rebuilt_count == 0
+    old.check()
+
+
+@pytest.mark.long
+def test_late_order_rolls_back_no_command_that_is_being_packed(counts):
+    old = large_book_that_is_being_packed()
+    old.packer._markets[0]._windows = TINY._replace(in_place=99)
+    counts.clear()
+    old.receive(TestAuthor(3).write(buy(200), hlc=old.history.packed_key[0] - 1))
+    old.step_to_swap()
+    old.trade(10)
+    assert (counts["swaps"], old.replica.rebuilt_count) == (1, 0)
     old.check()

@@ -2,7 +2,7 @@
 
 import pytest
 from reference.authors import START_MS, TestAuthor, at, buy, sell
-from support.old_replicas import PACE_MS, OldReplica, counting_segment_decodes
+from support.old_replicas import PACE_MS, OldReplica, counting_block_decodes
 from support.tiny_windows import TINY, tiny_windows
 
 import gossipbook as gb
@@ -39,7 +39,7 @@ def test_quiet_market_is_neither_replayed_nor_decoded_for_a_busy_one(old):
     old.trade(2)
     quiet = old.replica.market("BBB")
     applied_count = quiet.applied_count
-    with counting_segment_decodes() as decode:
+    with counting_block_decodes() as decode:
         old.trade(10)
     old.receive(TestAuthor(3).write(buy(100), hlc=at(1)))
     old.step_to_swap()

@@ -2,9 +2,9 @@
 
 import pytest
 from reference.authors import TestAuthor, at, buy, sell
-from support.old_replicas import corrupt_segment, flipped
+from support.old_replicas import PACE_MS, corrupt_segment, flipped
 
-DECODED_FIELDS = "commands", "results", "snapshot", "closed_states"
+DECODED_FIELDS = "commands", "results"
 
 
 def assert_repaired_once(old):
@@ -25,6 +25,30 @@ def test_read_repairs_a_corrupt_segment_and_gives_the_right_result(old, field):
     assert len(old.updates) == update_count, "the subscriber had the right events"
 
 
+@pytest.mark.parametrize("field", ["places", "traders", "closed"])
+def test_small_read_repairs_a_corrupt_table_and_gives_the_right_result(old, field):
+    history = old.history
+    segment = next(segment for segment in history.segments.all if segment.trade_count)
+    key = old.bot.author, segment.start, 0
+
+    def read():
+        reads = history.retained
+        return reads.outcome(key), history.status_of(key), reads.fills(old.bot.author)
+
+    expected = read()
+    corrupt_segment(segment, field)
+    assert read() == expected
+    assert_repaired_once(old)
+
+
+def test_replay_repairs_the_corrupt_snapshot_at_which_it_begins(old):
+    segment = old.history.segments.all[2]
+    corrupt_segment(segment, "snapshot")
+    old.receive(TestAuthor(3).write(buy(100), hlc=at(segment.end * PACE_MS - 1)))
+    old.step_to_swap()
+    assert_repaired_once(old)
+
+
 @pytest.mark.parametrize("field", [*DECODED_FIELDS, "totals"])
 def test_replay_repairs_a_corrupt_segment_and_still_merges_its_late_order(old, field):
     corrupt_segment(old.history.segments.all[2], field)
@@ -41,12 +65,12 @@ def test_read_during_a_replay_repairs_and_loses_no_late_order(old):
     assert_repaired_once(old)
 
 
-def test_corrupt_latest_snapshot_is_repaired_once_it_is_part_of_a_segment(old):
+def test_corrupt_latest_snapshot_is_repaired_before_it_is_cached(old):
     segments = old.history.segments
     segments.snapshot = flipped(segments.snapshot)
     old.trade(3)
     assert old.replica.queries.trades("AAA") == old.model().all_trades()
-    old.replica.queries.commands("AAA")
+    list(old.packer.verify())
     assert_repaired_once(old)
 
 

@@ -4,10 +4,12 @@ from unittest.mock import patch
 
 import pytest
 from reference.authors import TestAuthor, at, buy, sell
-from support.old_replicas import PACE_MS, OldReplica, counting_segment_decodes
-from support.tiny_windows import TINY
+from support.old_replicas import PACE_MS, OldReplica, counting_block_decodes
+from support.tiny_windows import TINY, tiny_windows
 
+from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Cancellation
+from gossipbook.replica.packed.compression import unpack
 from gossipbook.replica.packed.replay import Replay
 
 
@@ -127,10 +129,27 @@ def test_subscriber_that_comes_during_a_replay_gets_its_whole_change(old):
     old.check()
 
 
-def test_segments_with_unchanged_results_are_not_decoded_for_a_subscriber(old):
+def test_segments_with_unchanged_results_are_not_decoded_for_a_subscriber():
+    with tiny_windows(segment=1):
+        old = OldReplica()
+    old.trade(20)
     first, *_ = old.history.segments.all
-    with counting_segment_decodes() as decode:
+    with counting_block_decodes() as decode:
         old.receive(late_bid(price=1))
         old.step_to_swap()
-    assert [call.args[0] for call in decode.call_args_list] == [first]
+    assert {call.args[0] for call in decode.call_args_list} == {*first.blocks}
+    old.check()
+
+
+@pytest.mark.parametrize("time_ms", [lambda number: 1, lambda number: number * PACE_MS + 1])
+def test_late_resting_orders_are_not_copied_into_every_old_segment(time_ms):
+    with tiny_windows(per_resting=2):
+        old, maker = OldReplica(), TestAuthor(3)
+    old.trade(40)
+    assert len(old.history.segments.all) > 20
+    old.receive(*[maker.write(sell(500), hlc=at(time_ms(number))) for number in range(20)])
+    old.step_to_swap()
+    segments = old.history.segments
+    books = [MatchingEngine(segments.market, begin=unpack(each.snapshot)) for each in segments.all]
+    assert sum(book.resting_count for book in books) <= 100, "more than one for each command"
     old.check()

@@ -1,9 +1,9 @@
 """The index of a market's segments finds commands and orders without decoding any of them."""
 
 from reference.authors import buy, sell
-from support.old_replicas import counting_segment_decodes
+from support.old_replicas import counting_block_decodes
 
-from gossipbook.replica.packed.segment import RESTING
+from gossipbook.book.export import RESTING
 
 
 def prefix_of(segments, count):
@@ -30,7 +30,7 @@ def test_order_is_found_in_the_segment_in_which_it_has_closed(old):
         closing = old.write(old.bot, buy(200))
     old.trade(4)
     segments, key = old.history.segments, (old.owner.author, 0, 0)
-    with counting_segment_decodes() as decode:
+    with counting_block_decodes() as decode:
         assert segments.with_closing(key) is segments.with_command((closing.author, closing.seq, 0))
         assert segments.with_command(key).fate_of(key) == RESTING
     assert decode.call_count == 0
