@@ -4,15 +4,14 @@ Late entries are packed at once, so that a download never piles up decoded ones.
 here follow all its applied ones, so the books have a prefix of each log.
 """
 
-from collections.abc import Iterator
 from heapq import heappop, heappush, heapreplace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.merge import log_of
 from gossipbook.log_ids import LogId, located
-from gossipbook.replica.packed.rows import Row, after, before, key_of, pack_rows, split, unpack_rows
+from gossipbook.replica.packed.rows import Row, key_of, pack_rows, split, unpack_rows
 
 
 class _Chunk(NamedTuple):
@@ -22,8 +21,8 @@ class _Chunk(NamedTuple):
     row_count: int
     data: bytes
 
-    def rows(self) -> Iterator[Row]:
-        yield from unpack_rows(self.data, [log_of(self.first)])
+    def rows(self) -> list[Row]:
+        return unpack_rows(self.data, [log_of(self.first)])
 
 
 class Backlog:
@@ -86,7 +85,8 @@ class BacklogReader:
         """The number of rows that were admitted, and are not taken yet."""
         self._seen_count = 0
         self._missed = backlog.emptied()
-        self._heap: list[tuple[Any, Iterator[Row]]] = []  # each chunk's next row, or its start
+        # The key of each chunk's next entry, and the chunk, or its remaining rows in reverse.
+        self._heap: list[tuple[MergeKey, _Chunk | list[Row]]] = []
 
     def admit(self, cursor: MergeKey) -> None:
         """Look at the new rows. The replay has passed the entries up to ``cursor``."""
@@ -95,26 +95,25 @@ class BacklogReader:
             if chunk.first <= cursor or self._room <= 0 or follows_missed:
                 self._missed.add_chunk(chunk)
             else:
-                heappush(self._heap, (before(chunk.first), chunk.rows()))
+                heappush(self._heap, (chunk.first, chunk))
                 self.remaining_count += chunk.row_count
                 self._room -= chunk.row_count
         self._seen_count = len(self._backlog.chunks)
 
     def take(self, until: MergeKey, limit: int) -> tuple[list[Row], bool]:
         """Return about ``limit`` further rows up to this key, and whether those are all."""
-        heap, end, rows = self._heap, after(until), list[Row]()
-        while heap and heap[0][0] < end:
-            head, rest = heap[0]
-            if len(rows) >= limit and head[1][:2] != rows[-1][1][:2]:
-                break
-            if len(head) == 3:
-                rows.append(head)
-            if (following := next(rest, None)) is None:
-                heappop(heap)
+        heap, rows = self._heap, list[Row]()
+        while heap and heap[0][0] <= until and len(rows) < limit:
+            (hlc, _, _), chunk = heap[0]
+            rest = chunk.rows()[::-1] if isinstance(chunk, _Chunk) else chunk
+            while rest and rest[-1][0] == hlc:  # which grows with each entry of a log
+                rows.append(rest.pop())
+            if rest:
+                heapreplace(heap, (key_of(rest[-1]), rest))
             else:
-                heapreplace(heap, (following, rest))
+                heappop(heap)
         self.remaining_count -= len(rows)
-        return rows, not (heap and heap[0][0] < end)
+        return rows, not (heap and heap[0][0] <= until)
 
     def rest(self) -> Backlog:
         """Return what came too late for this reader, which has taken all other rows."""

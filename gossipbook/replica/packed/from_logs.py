@@ -28,8 +28,10 @@ def fill_backlogs(
             for index, commands in table.commands_in(entry):
                 if index in backlogs:
                     rows[index] += [(hlc, key, command) for key, command in commands]
-        for index in [index for index in rows if len(rows[index]) >= backlogs[index].chunk_size]:
-            backlogs[index].add(rows.pop(index))
+                    if len(rows[index]) >= backlogs[index].chunk_size:
+                        backlogs[index].add(rows.pop(index))
+            if entry.seq < log.packed_length:
+                entry.decoded = None  # objects that last for a whole step cause full collections
         first += len(entries)
         yield entries
     for index, rest in rows.items():

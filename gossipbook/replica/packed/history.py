@@ -83,7 +83,7 @@ class PackedHistory(MarketHistory):
     def packable_position(self, local_ms: int, *, market_count: int) -> int | None:
         """Return the position up to which to pack the live engine; None if that is not due yet."""
         windows, order, end = self.segments.windows, self.live.order, self.live.engine.position
-        least = max(windows.least_kept, windows.kept // market_count)
+        least = max(windows.least_kept, min(windows.quiet_kept, windows.kept // market_count))
 
         def count_within(period_ms: int) -> int:
             key = hlc_at(max(0, local_ms - period_ms)), PeerId(b""), 0

@@ -126,17 +126,16 @@ class Packer:
             history.restore(market)
             self.cached_count += history.command_count
 
-    def resume(self, log: AuthorLog, seqs: range) -> None:
-        """Pass entries that a store has packed to the backlogs."""
+    def resume(self, delivered: Mapping[AuthorLog, range]) -> None:
+        """Pass these entries, which a store has packed, to the backlogs."""
         self.is_old, self.tidy_at = True, 0
-        if not seqs:
-            return
         backlogs = {late.live.index: late.backlog for late in self._markets}
-        for entries in fill_backlogs(backlogs, log, seqs, self._table):
-            if key_of_log(log.author) == self._owner:
-                self.own_calls.add(entries)
-            if self.between_steps is not None:
-                self.between_steps()
+        for log, seqs in delivered.items():
+            for entries in fill_backlogs(backlogs, log, seqs, self._table):
+                if key_of_log(log.author) == self._owner:
+                    self.own_calls.add(entries)
+                if self.between_steps is not None:
+                    self.between_steps()
         for late in self._markets:
             late.use(late.backlog)
             self._note(late)

@@ -33,12 +33,6 @@ def key_of(row: Row) -> MergeKey:
     return hlc, author, seq
 
 
-def before(key: MergeKey) -> Any:
-    """Return a value that sorts just before the rows of the entry with this key."""
-    hlc, author, seq = key
-    return hlc, (author, seq, -1)
-
-
 def after(key: MergeKey) -> Any:
     """Return a value that sorts just after the rows of the entry with this key."""
     hlc, author, seq = key

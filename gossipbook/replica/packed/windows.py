@@ -16,8 +16,11 @@ class Windows(NamedTuple):
     """The work of replaying or packing a market, besides its commands and resting orders."""
     kept: int = 1_024
     """What the live engine of a busy market keeps, so that slightly late orders stay cheap."""
+    quiet_kept: int = 400
     least_kept: int = 16
-    """Quiet markets share ``kept``, but each keeps this many."""
+    """Quiet markets share ``kept``, and each keeps a number between these two. Every live command
+    is half a dozen objects, which lengthen the pauses of the garbage collector.
+    """
     segment: int = 2_048
     """The size of the segments that a replay builds."""
     per_resting: int = 3
