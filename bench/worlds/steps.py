@@ -11,6 +11,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from random import Random
 from statistics import median
@@ -73,9 +74,12 @@ class _Stories:
             gb.Market(f"TEA-{number}", closes=closes)
             for number in range(self._order_count // ORDERS_PER_MARKET)
         ]
+        markets = [gb.Market(market.symbol) for market in rounds]
         for story, genesis in (
             (self._long_history, gb.Genesis("steps", [TEA])),
             (self._old_book, gb.Genesis("steps", [TEA])),
+            (self._many_markets, gb.Genesis("steps", markets)),
+            (self._slow_disk, gb.Genesis("steps", [TEA])),
             (self._large_book, sealed),
             (self._outage, gb.Genesis("steps", [TEA], witnesses=[HOST.peer_id])),
             (self._timed_markets, gb.Genesis("steps", [TEA, *rounds], witnesses=[ANN.peer_id])),
@@ -132,6 +136,36 @@ class _Stories:
         async with self._measure_replay("swap", ann):
             await network.fetch(ann, bob)
             assert ann.root
+
+    async def _many_markets(self, network: _Network) -> None:
+        """Without witnesses, Ann trades in many markets. Then Bob brings an old order in each."""
+        bob = await network.start(BOB)
+        symbols = [market.symbol for market in bob.genesis.markets]
+        late = [replace(ORDER, market=symbol) for symbol in symbols]
+        for at in range(0, len(late), BATCH):
+            await bob.submit(late[at : at + BATCH])
+        await trio.sleep(1)
+        ann = await network.start(ANN)
+        for symbol in symbols * (ORDERS_PER_MARKET // BATCH):
+            await ann.submit([replace(UNFILLED, market=symbol)] * BATCH)
+            await trio.sleep(0.01)
+        await trio.sleep(CUTS_S)
+        async with self._measure_replay("late_markets", ann):
+            await network.fetch(ann, bob)
+
+    async def _slow_disk(self, network: _Network) -> None:
+        """While Ann's store writes her order, all of Bob's newer ones arrive."""
+        store = gb.MemoryStore(write_s=SETTLING_S + POLL_S * self._order_count / BATCH)
+        ann, bob = await network.start(ANN, store), await network.start(BOB)
+        bob.join(ann.address or "")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ann.submit, ORDER)
+            for _ in range(self._order_count // BATCH):
+                await trio.sleep(POLL_S)
+                await bob.submit([UNFILLED] * BATCH)
+            async with self._measure_replay("own_order", ann):
+                while not ann.orders():
+                    await trio.sleep(1)
 
     async def _large_book(self, network: _Network) -> None:
         """Ann is the sole witness, and trades beside Bob's orders, which then expire together."""
@@ -255,4 +289,4 @@ class _Network:
         while peer.replica.entry_count < entry_count:
             await trio.sleep(POLL_S)
         await self.stop(source)
-        peer.depth("TEA")
+        peer.depth(self._genesis.markets[0].symbol)
