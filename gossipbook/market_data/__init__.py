@@ -8,7 +8,7 @@ or performs I/O.
 Modules, in reading order::
 
     the base class                aggregate.py
-    candles, depth and positions  windows.py, depth.py, positions.py
+    candles, depth and positions  bare_windows.py, windows.py, depth.py, positions.py
     sums of trades by member      bills.py
     columns for data frames       columns.py
     decimal arithmetic            exact.py

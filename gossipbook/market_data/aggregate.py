@@ -2,12 +2,14 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from dataclasses import replace
 from datetime import datetime
 from typing import Generic, TypeVar
 
 from gossipbook.book.events import Event
+from gossipbook.book.reports import BareTrade
 from gossipbook.market_data.exact import exact_sums
-from gossipbook.replica.market import Update
+from gossipbook.replica.market import Update, unbuilt_events
 from gossipbook.replica.trade_sums import Forgotten
 
 Change = TypeVar("Change")
@@ -53,10 +55,21 @@ class Aggregate(ABC, Generic[Change]):
     def _finalize(self, events: Iterable[Event]) -> None:  # only their order can matter
         """Note that these events, which were added before, have become final in this order."""
 
+    @property
+    def _takes_bare_trades(self) -> bool:
+        """Whether ``_add_bare_trades`` may take the place of a history's packed events."""
+        return False
+
+    def _add_bare_trades(self, trades: list[BareTrade]) -> None:
+        raise NotImplementedError
+
     def feed(self, update: Update) -> Change | None:
         """Apply an update of the market: its rollbacks, its events, and the order in which seals
         have put the tentative ones. Return the changes, or None.
         """
+        if self._takes_bare_trades and (unbuilt := unbuilt_events(update)) is not None:
+            self._add_bare_trades(unbuilt.bare_trades())
+            update = replace(update, events=unbuilt.later)
         with exact_sums():
             for event in update.undone:
                 self.take_back(event)

@@ -22,10 +22,12 @@ from functools import partial
 from typing import Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from gossipbook.book.events import Event, Trade
+from gossipbook.book.reports import BareTrade
 from gossipbook.errors import UsageError
 from gossipbook.genesis import EPOCH, ms_at
 from gossipbook.genesis.notation import record_repr
 from gossipbook.market_data.aggregate import Aggregate
+from gossipbook.market_data.bare_windows import BareWindows, Ohlcv
 from gossipbook.market_data.exact import ZERO, add, exact_sums
 from gossipbook.replica.trade_sums import Forgotten
 
@@ -320,6 +322,8 @@ class Candles(Aggregate[list[Candle]]):
     latest, and an earlier one if a trade in it was rolled back or arrived late.
     """
 
+    _bare: BareWindows | None = None  # the oldest trades, if they came in that form
+
     def __init__(self, length: Length | Callable[[datetime], datetime]) -> None:
         self._windows = Windows(length, _Prices)
 
@@ -328,31 +332,61 @@ class Candles(Aggregate[list[Candle]]):
         ``Windows.forget``.
         """
         self._windows.forget(latest)
+        if self._bare is not None:
+            self._bare.forget(latest)
 
     def add_forgotten(self, forgotten: Forgotten) -> None:
-        self._windows.add_forgotten(forgotten)
+        self.forget(forgotten.latest)
 
     def __contains__(self, trade: Trade) -> bool:
         """Return whether the trade is part of a candle."""
-        return trade in self._windows
+        return trade in self._holder_of(trade)
 
     @property
     def rows(self) -> list[Candle]:
         """All candles, oldest first; windows without a trade have none."""
-        return [_candle(*item) for item in self._windows.items()]
+        begins = {*self._windows._windows, *(self._bare.windows() if self._bare else ())}
+        return [*map(self._candle, sorted(begins))]
 
     def add(self, event: Event) -> None:
-        self._windows.add(event)
+        if isinstance(event, Trade):
+            self._holder_of(event).add(event)
 
     def take_back(self, event: Event) -> None:
-        self._windows.take_back(event)
+        if isinstance(event, Trade):
+            self._holder_of(event).take_back(event)
+
+    def _holder_of(self, trade: Trade) -> BareWindows | Windows[_Prices]:
+        return self._bare if self._bare is not None and self._bare.covers(trade) else self._windows
+
+    @property
+    def _takes_bare_trades(self) -> bool:
+        # A subclass may want to see every event.
+        return type(self) is Candles and self._bare is None and not self._windows._windows
+
+    def _add_bare_trades(self, trades: list[BareTrade]) -> None:
+        if trades:
+            self._bare = BareWindows(trades, self._windows._begin)
+            if (forgotten := self._windows._forgotten) is not None:
+                self._bare.forget(forgotten)
 
     def _finalize(self, events: Iterable[Event]) -> None:
         self._windows._finalize(events)
 
     def changes(self) -> list[Candle] | None:
-        changed = self._windows.changes()
-        return None if changed is None else [_candle(*item) for item in changed.items()]
+        begins = {*(self._windows.changes() or ())}
+        if self._bare is not None:
+            begins |= self._bare.changed
+            self._bare.changed.clear()
+        return [*map(self._candle, sorted(begins))] or None
+
+    def _candle(self, begin: datetime) -> Candle:
+        summed = self._bare.summed(begin) if self._bare else None
+        if begin in self._windows._windows and (newer := self._windows._summed(begin)).volume:
+            summed = _joined(summed, (*newer.trade_prices, newer.volume))
+        if summed is None:
+            return Candle(ms_at(begin), None, None, None, None, 0.0)
+        return Candle(ms_at(begin), *map(float, summed))
 
 
 def note_final(candles: Candles, events: Iterable[Event]) -> None:
@@ -360,9 +394,14 @@ def note_final(candles: Candles, events: Iterable[Event]) -> None:
     candles._finalize(events)
 
 
-def _candle(begin: datetime, prices: _Prices) -> Candle:
-    ms = ms_at(begin)
-    first, high, low, last = [
-        None if price is None else float(price) for price in prices.trade_prices
-    ]
-    return Candle(ms, first, high, low, last, float(prices.volume))
+def add_bare_trades(candles: Candles, trades: list[BareTrade]) -> None:
+    """Give new candles their first trades, in merge order. Nothing may ever be final."""
+    candles._add_bare_trades(trades)
+
+
+def _joined(older: Ohlcv | None, newer: Ohlcv) -> Ohlcv:
+    if older is None:
+        return newer
+    first, high, low, _, volume = older
+    _, new_high, new_low, last, new_volume = newer
+    return first, max(high, new_high), min(low, new_low), last, add(volume, new_volume)

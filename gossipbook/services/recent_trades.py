@@ -11,11 +11,13 @@ from typing import NamedTuple
 import trio
 
 from gossipbook.book.events import Trade
+from gossipbook.book.reports import BareTrade
 from gossipbook.errors import PeerClosed
 from gossipbook.genesis import time_at
 from gossipbook.ledger.newest import Search
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Segment
+from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import PeerView
@@ -32,6 +34,34 @@ class Recent(NamedTuple):
     """Oldest first."""
     omitted_until: datetime | None = None
     """An upper bound on the times of all earlier trades; None if there are none."""
+
+
+class BareRecent(NamedTuple):
+    """Like ``Recent``, with only what candles need. That is far quicker to read."""
+
+    trades: list[BareTrade]
+    omitted_until: datetime | None
+
+
+async def read_charted(peer: Peer, market: str, count: int) -> Recent | BareRecent:
+    """Like ``read_recent``, for candles."""
+    bare = await inspection.read_bare_trades(peer, market, count)
+    return await read_recent(peer, market, count) if bare is None else _bare_recent(bare, count)
+
+
+def recall_charted(
+    peer: PeerView, market: str, count: int, final: Recent | None = None
+) -> Recent | BareRecent:
+    """Like ``recall_recent``, for candles."""
+    bare = inspection.bare_trades(peer, market, count)
+    return recall_recent(peer, market, count, final) if bare is None else _bare_recent(bare, count)
+
+
+def _bare_recent(trades: list[BareTrade], count: int) -> BareRecent:
+    if len(trades) < count:
+        return BareRecent(trades, None)
+    hlc, *_ = trades[0]  # without seals, times never decrease
+    return BareRecent(trades, time_at(hlc_milliseconds(hlc)))
 
 
 async def read_recent(peer: Peer, market: str, count: int) -> Recent:

@@ -17,7 +17,7 @@ Modules, in reading order::
     numbers as bytes                    compression.py, tables.py
     commands as bytes                   rows.py, blocks.py
     old history                         segment.py, call_index.py, segments.py
-    a market's history, and its reads   history.py, reads.py
+    a market's history, and its reads   history.py, reads.py, unbuilt.py
     deep replays                        backlog.py, replay.py, late_changes.py
     starts and repairs, from the logs   from_logs.py, recheck.py, repair.py
     this peer's old client ids          calls.py

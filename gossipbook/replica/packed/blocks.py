@@ -3,14 +3,24 @@
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
+from itertools import accumulate
 from operator import attrgetter
 
 from gossipbook.book.export import Commands, RestoredCommands, Results
+from gossipbook.book.reports import BareTrade
 from gossipbook.genesis import Market
+from gossipbook.genesis.amounts import multiples_of
 from gossipbook.log_ids import LogId
 from gossipbook.replica.packed.compression import pack_columns, unpack_columns
-from gossipbook.replica.packed.rows import Row, key_codes, keys_of, unpack_commands, unpack_rows
+from gossipbook.replica.packed.rows import (
+    Row,
+    key_codes,
+    keys_of,
+    unpack_commands,
+    unpack_rows,
+    unpack_stamps,
+)
 
 DECODED_BLOCKS = 64
 """The number of blocks that stay decoded in a process. Neighbouring commands are often read next,
@@ -42,6 +52,21 @@ class Block:
         outcomes, record_counts, keys, *others = unpack_columns(self.results)
         results = Results(bytes(outcomes), record_counts, keys_of(keys, self.authors), *others)
         return unpack_commands(self.commands, self.authors), results
+
+    def bare_trades(self, market: Market) -> list[BareTrade]:
+        """Return the trades, without decoding the commands or building an event."""
+        _, record_counts, makers, codes, lots, _ = unpack_columns(self.results)
+        hlcs, commands = unpack_stamps(self.commands)
+        records = [record for record, code in enumerate(codes) if code > 0]
+        places = [*map(partial(bisect_right, [*accumulate(record_counts)]), records)]
+        columns = (
+            [hlcs[place] for place in places],
+            keys_of([commands[place] for place in places], self.authors),
+            map(multiples_of(market.tick_size), [codes[record] for record in records]),
+            keys_of([makers[record] for record in records], self.authors),
+            map(multiples_of(market.lot_size), [lots[record] for record in records]),
+        )
+        return [*zip(*columns, strict=True)]
 
 
 def pack_results(results: Results, numbers: Mapping[LogId, int]) -> bytes:

@@ -20,6 +20,7 @@ from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import Book
+from gossipbook.book.reports import BareTrade
 from gossipbook.book.undone import UndoneCommands
 from gossipbook.genesis import Funds
 from gossipbook.identity import PeerId
@@ -36,11 +37,13 @@ from gossipbook.replica.market import (
     events_of,
 )
 from gossipbook.replica.market_history import MarketHistory
+from gossipbook.replica.packed.blocks import Block
 from gossipbook.replica.packed.reads import PackedReads, Repair
 from gossipbook.replica.packed.rows import START, entries_of, unpack_rows
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.summary import MarketSummary
+from gossipbook.replica.packed.unbuilt import PackedEvents
 from gossipbook.replica.retained import RetainedHistory
 
 WORK_PER_NEW_COMMAND = 32
@@ -177,9 +180,22 @@ class PackedHistory(MarketHistory):
     def retained(self) -> RetainedHistory:
         return self.reads
 
-    def as_update(self, built: Mapping[Segment, list[Event]] | None = None) -> Update:
-        """As in the base class. ``built`` is what ``build_events`` has made so far."""
-        events = self.reads.events_from(0, built or {})
+    def as_update(self, read_trades: Mapping[Block, list[BareTrade]] | None = None) -> Update:
+        """As in the base class, but the packed events are built only if they are read.
+        ``read_trades`` has the trades of some blocks.
+        """
+        segments, live = self.reads.intact_segments(), self.live
+        later = *self.reads.events(self.segments.command_count, NEVER), *live.expired
+        update = Update(live.symbol, 0, undone=(), events=later)
+        if segments:
+            update._build_later(
+                PackedEvents(live.engine.market, segments, later, read_trades or {})
+            )
+        return update
+
+    def as_built_update(self, built: Mapping[Segment, list[Event]]) -> Update:
+        """Like ``as_update``, with all events. ``built`` is what ``build_events`` has made."""
+        events = self.reads.events_from(0, built)
         return Update(self.live.symbol, 0, undone=(), events=(*events, *self.live.expired))
 
     def build_events(self, built: dict[Segment, list[Event]]) -> Iterator[None]:

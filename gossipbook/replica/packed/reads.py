@@ -7,17 +7,18 @@ from itertools import islice
 from operator import attrgetter
 from typing import Concatenate, ParamSpec, TypeVar
 
-from gossipbook.book.events import Event, OrderStatus
+from gossipbook.book.events import Event, OrderStatus, Trade
 from gossipbook.book.export import status_of_closed
 from gossipbook.book.level import Key
-from gossipbook.book.reports import Reports
+from gossipbook.book.reports import BareTrade, Reports
 from gossipbook.genesis.timestamps import time_at
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.replica.market import NEVER, CorruptHistory, MarketReplica, events_of
-from gossipbook.replica.packed.blocks import decoded
+from gossipbook.replica.packed.blocks import Block, decode_blocks, decoded
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
+from gossipbook.replica.packed.unbuilt import bare_trades_in
 from gossipbook.replica.retained import RetainedHistory
 
 P = ParamSpec("P")
@@ -80,6 +81,41 @@ class PackedReads(RetainedHistory):
                 break
             events += _events_in(segment.decode(self.segments.market), start, end)
         return events + _events_in(self._live.engine, start, end)
+
+    @_repairing
+    def intact_segments(self) -> tuple[Segment, ...]:
+        """Return the segments for a read that ends later, when it can no longer repair them."""
+        for segment in self.segments.all:
+            segment.check_blocks()
+        return tuple(self.segments.all)
+
+    def each_trade(self, author: PeerId | None, from_ms: int) -> Iterator[Trade]:
+        """Yield the trades of this key or of anybody, oldest first, and decode one block at a time.
+        Some may precede ``from_ms``. The market must not change meanwhile.
+        """
+        for segment in self.intact_segments():
+            if hlc_milliseconds(segment.last_key[0]) >= from_ms:
+                for block in reversed([*segment.blocks_with_trades(author)]):
+                    yield from decode_blocks([block], self.segments.market).trades(author=author)
+        yield from self._live.engine.trades(author=author)
+
+    @_repairing
+    def bare_trades(self, last: int, known: Mapping[Block, list[BareTrade]]) -> list[BareTrade]:
+        """Return the newest ``last`` trades, oldest first. Those of some blocks are ``known``."""
+        older = bare_trades_in(self.blocks_with_trades(last), self.segments.market, known)
+        return (older + self._live.engine.bare_trades(last))[-last:]
+
+    def blocks_with_trades(self, last: int) -> list[Block]:
+        """Return the blocks that have any of the newest ``last`` trades, oldest first."""
+        missing = last - self._live.engine.tentative_trade_count
+        blocks: list[Block] = []
+        for segment in reversed(self.segments.all):
+            for block in segment.blocks_with_trades(None):
+                if missing <= 0:
+                    return blocks[::-1]
+                blocks.append(block)
+                missing -= block.trade_count
+        return blocks[::-1]
 
     @_repairing
     def latest_signed_ms(self, until: Key) -> int:

@@ -122,6 +122,12 @@ def unpack_commands(data: bytes, authors: Sequence[LogId]) -> Commands:
     return Commands(hlcs, keys_of(codes, authors), [*map(tuple.__new__, kinds, values)])
 
 
+def unpack_stamps(data: bytes) -> tuple[Sequence[int], Sequence[int]]:
+    """Return only the timestamps and the key codes of packed commands. Raises CorruptHistory."""
+    first, gaps, codes, *_ = unpack_columns(data)
+    return [*accumulate(chain(first, gaps))], codes
+
+
 def key_codes(keys: Iterable[Key], numbers: Mapping[LogId, int]) -> list[int]:
     """Return an integer for each key."""
     return [

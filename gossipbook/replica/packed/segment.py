@@ -37,6 +37,7 @@ from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, key_of_log, located
+from gossipbook.replica.market import CorruptHistory
 from gossipbook.replica.packed.blocks import Block, decode_blocks, pack_results
 from gossipbook.replica.packed.compression import pack, unpack
 from gossipbook.replica.packed.rows import (
@@ -111,16 +112,28 @@ class Segment:
     trade_count: int = field(init=False)
     checksum: int = field(init=False)
     """Of all the fields above, from the moment at which they were made."""
+    _blocks_checksum: int = field(init=False)
 
     def __post_init__(self) -> None:
         self.start, self.end = self.blocks[0].start, self.blocks[-1].end
         self.trade_count = sum([block.trade_count for block in self.blocks])
-        self.checksum = 0
+        self._blocks_checksum, self.checksum = self._crc_of_blocks(), 0
         for part in (*self.last_key, *self.authors, *self._parts):
             self._add_to_checksum(part)
         for row in chain(*self._tables):
             for part in row:
                 self._add_to_checksum(part)
+
+    def check_blocks(self) -> None:
+        """Raise CorruptHistory if the blocks have changed. This is far quicker than a read."""
+        if self._crc_of_blocks() != self._blocks_checksum:
+            raise CorruptHistory(f"commands {self.start} to {self.end} fail their checksum")
+
+    def _crc_of_blocks(self) -> int:
+        crc = 0
+        for block in self.blocks:
+            crc = zlib.crc32(block.results, zlib.crc32(block.commands, crc))
+        return crc
 
     def _add_to_checksum(self, part: int | bytes) -> None:
         self.checksum = zlib.crc32(b"%d " % part if isinstance(part, int) else part, self.checksum)

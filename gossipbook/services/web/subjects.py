@@ -24,7 +24,7 @@ from gossipbook.services.json_fields import (
     stall_fields,
     terms_fields,
 )
-from gossipbook.services.recent_trades import Recent, read_recent
+from gossipbook.services.recent_trades import BareRecent, Recent, read_charted
 from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
 from gossipbook.services.web.market_summaries import MarketSummaries, status_fields
 
@@ -98,8 +98,8 @@ class MarketSubject(Subject):
                     while (update := await next_despite_exclusion(updates)) is not None:
                         feed.note(update)
 
-    async def _read_recent(self) -> Recent:
-        return await read_recent(self._peer, self._market, CHARTED_TRADES)
+    async def _read_recent(self) -> Recent | BareRecent:
+        return await read_charted(self._peer, self._market, CHARTED_TRADES)
 
 
 class PeerSubject(Subject):

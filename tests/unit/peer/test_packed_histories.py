@@ -10,11 +10,16 @@ from support.old_replicas import corrupt_segment, counting_segment_decodes
 from support.tiny_windows import tiny_windows
 from support.trio_peers import drain_events
 from support.virtual_time import virtual_time
+from support.web_readers import candles_of
 
 import gossipbook as gb
+from gossipbook.market_data import Candles
 from gossipbook.peer.packed_histories import MAX_ROUNDS
 from gossipbook.replica.market import CorruptHistory
+from gossipbook.replica.packed.blocks import Block
 from gossipbook.replica.packed.history import PackedHistory
+from gossipbook.services.recent_trades import read_charted
+from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
 
 pytestmark = virtual_time
 
@@ -169,3 +174,52 @@ async def test_subscription_without_history_decodes_nothing():
         with counting_segment_decodes() as decode:
             async with ann.subscribe("TEA", history=False):
                 assert decode.call_count == 0
+
+
+async def first_candles(peer, reader):
+    """Return the one-second candles of a new subscription, or those of the web page."""
+    if reader == "page":
+        recent = await read_charted(peer, "TEA", CHARTED_TRADES)
+        return MarketFeed(peer, "TEA", "1s", recent).candles(CHARTED_TRADES)
+    async with peer.subscribe("TEA", aggregate=Candles("1s")) as changes:
+        return await anext(changes)
+
+
+def expected_candles(peer):
+    return [*map(tuple, candles_of(peer.trades("TEA")).values())]
+
+
+@pytest.mark.parametrize("reader", ["subscription", "page"])
+async def test_first_candles_are_read_in_steps_and_include_a_trade_made_meanwhile(reader):
+    async with open_named("ann") as ann, trio.open_nursery() as nursery:
+        await trade(ann, TRADES)
+        block_count = len(ann.replica.history("TEA").reads.blocks_with_trades(TRADES))
+
+        async def trade_midway():
+            await until_decoded(read, 2)
+            assert read.call_count <= 3
+            await ann.submit([limit("sell", 7), limit("buy", 7)])
+
+        reading = patch.object(Block, "bare_trades", autospec=True, side_effect=Block.bare_trades)
+        with reading as read, counting_segment_decodes() as decode:
+            nursery.start_soon(trade_midway)
+            candles = await first_candles(ann, reader)
+        assert candles == expected_candles(ann) and candles[-1].close == 7
+        assert decode.call_count == 0 and block_count <= read.call_count <= block_count + 2
+
+
+@pytest.mark.parametrize("reader", ["subscription", "page"])
+async def test_corrupt_block_is_repaired_before_the_first_candles(reader):
+    async with open_named("ann") as ann:
+        await trade(ann, TRADES)
+        expected = expected_candles(ann)
+        corrupt_segment(ann.replica.history("TEA").segments.all[2], "results")
+        assert await first_candles(ann, reader) == expected
+        assert ann.replica.rebuilt_count == 1
+
+
+async def test_page_charts_only_the_candles_after_its_oldest_trade():
+    async with open_named("ann") as ann:
+        await trade(ann, TRADES)
+        feed = MarketFeed(ann, "TEA", "1s", await read_charted(ann, "TEA", 12))
+        assert feed.candles(100) == expected_candles(ann)[-11:]
