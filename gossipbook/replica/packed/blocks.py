@@ -22,9 +22,9 @@ from gossipbook.replica.packed.rows import (
     unpack_stamps,
 )
 
-DECODED_BLOCKS = 64
+DECODED_BLOCKS = 128
 """The number of blocks that stay decoded in a process. Neighbouring commands are often read next,
-and a display reads the same ones again.
+a display reads the same ones again, and a bot may poll all its fills.
 """
 
 
