@@ -5,8 +5,9 @@ Ann's store is seeded with signed entries of one command each, dated ten to a se
     join       Bob fetches them all, while Ann trades
     first      Bob is killed, and starts from his store without its cache, as after an upgrade
     restart    Bob stops, and starts again
+    candles    Bob makes his first candles: from `history`, by a subscription, and as the page does
     return     Cat, away since the first second, brings one order of that time, and fetches the rest
-    tools      all stop, and the commands backup, audit and record read Ann's store
+    tools      all stop, and the commands backup, audit, record and trades read Ann's store
     continue   Ann becomes the sole witness of a continuation, and the others follow
 
 Running peers must end each stage with equal books. A full run takes long, so each stage prints its
@@ -15,10 +16,11 @@ measures.
 
 from __future__ import annotations
 
+import os
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, redirect_stderr, redirect_stdout
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -77,6 +79,7 @@ async def _play(folder: Path, order_count: int) -> Measures:
             "join": story.join,
             "first": story.start_without_cache,
             "restart": story.restart,
+            "candles": story.make_candles,
             "return": story.bring_old_order,
             "tools": story.run_tools,
             "continue": story.continue_network,
@@ -160,6 +163,15 @@ class _Story:
             f"{stage}_peak_mb": bob["peak_mb"],
         }
 
+    async def make_candles(self) -> Answer:
+        measures: Answer = {}
+        for way in ("history", "subscribed", "page"):
+            await _call(self._peers["bob"], "take_longest_step_s")
+            cpu_s = await _call(self._peers["bob"], "first_candles_s", way=way)
+            step_s = await _call(self._peers["bob"], "take_longest_step_s")
+            measures |= {f"{way}_candles_cpu_s": cpu_s, f"{way}_candles_step_s": step_s}
+        return measures
+
     async def bring_old_order(self) -> Answer:
         await self._peers["ann"].ask("start_reading", history=False)
         ann_before, bob_before = await self._equal_books()
@@ -189,7 +201,7 @@ class _Story:
         measures: Answer = {}
         for words in (["backup", store, copy], ["audit", store], ["record", store]):
             measures |= await self._operate("run_command", words=words)
-        return measures
+        return measures | await self._operate("export_trades", store=store)
 
     async def continue_network(self) -> Answer:
         return await self._operate("add_witness", folder=str(self._processes.folder))
@@ -284,6 +296,33 @@ async def trading_state(peer: gb.Peer) -> Answer:
     """Return the price levels and the positions, which a continuation must preserve."""
     positions = [peer.position(SYMBOL, author=author.peer_id) for author in AUTHORS]
     return {"depth": repr(peer.depth(SYMBOL, levels=100_000)), "positions": repr(positions)}
+
+
+async def first_candles_s(peer: gb.Peer, way: str) -> float:
+    """Return the CPU time until a new reader has the market's candles of one minute."""
+    from gossipbook.market_data import Candles  # lazy: the join's memory must not include these
+    from gossipbook.services.recent_trades import read_charted
+    from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
+
+    await trio.lowlevel.checkpoint()
+    began_s = process_time()
+    if way == "history":
+        Candles("1m").feed(peer.history(SYMBOL))
+    elif way == "page":
+        MarketFeed(peer, SYMBOL, "1m", await read_charted(peer, SYMBOL, CHARTED_TRADES)).snapshot()
+    else:
+        async with peer.subscribe(SYMBOL, aggregate=Candles("1m")) as changes:
+            await anext(changes)
+    return process_time() - began_s
+
+
+async def export_trades(_: None, store: str) -> Answer:
+    """Unlike ``run_command``, this keeps no output in memory."""
+    from gossipbook.cli.app import gossipbook
+
+    with open(os.devnull, "w") as nowhere, redirect_stdout(nowhere), redirect_stderr(nowhere):
+        gossipbook.main(["trades", store, "--tentative"], standalone_mode=False)
+    return _used_by("trades")
 
 
 async def run_command(_: None, words: list[str]) -> Answer:

@@ -112,7 +112,7 @@ class _Stories:
         async with self._measure("subscribe"), ann.subscribe("TEA"):
             pass
         async with self._measure("history"):
-            ann.history("TEA")
+            assert ann.history("TEA").events
         await network.stop(ann)
         async with self._measure("open"):
             (await network.start(ANN, store)).depth("TEA")
