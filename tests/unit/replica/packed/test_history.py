@@ -6,7 +6,6 @@ from support.old_replicas import OldReplica
 from support.tiny_windows import TINY, tiny_windows
 
 from gossipbook.book.payload import Cancellation
-from gossipbook.replica.packed.rows import START
 
 
 def test_young_market_is_not_packed(counts):
@@ -70,9 +69,11 @@ def large_book_that_is_being_packed():
         old = OldReplica()
     old.write(old.owner, *[sell(200)] * 20, *[sell(201)] * 20)
     old.step_to_swap()
-    while old.history.packed_key == (old.history.segments.last_key or START):
-        old.trade(1)
-    return old
+    for number in range(200):
+        old.write(old.bot, sell(100) if number % 2 else buy(100), client_id=1 + number)
+        if old.history.packed_key > old.history.segments.last_key:
+            return old
+    pytest.fail("no packing has taken more than one step")
 
 
 @pytest.mark.long
@@ -80,9 +81,11 @@ def test_orders_that_trade_while_a_segment_is_packed_still_rest_in_it():
     old = large_book_that_is_being_packed()
     count, steps = len(old.history.segments.all), 0
     while len(old.history.segments.all) == count:
-        old.write(old.bot, buy(200), client_id=1 + steps)
+        old.write(old.bot, buy(200))
         steps += 1
-    assert steps > 2
+    segment = old.history.segments.all[-1]
+    calls = [command for _, _, command in segment.rows() if command.call_id]
+    assert steps > 2 and len(segment.call_hashes()) == len(calls) > 0
     old.trade(1)
     list(old.packer.verify())
     assert old.replica.rebuilt_count == 0
@@ -92,7 +95,7 @@ def test_orders_that_trade_while_a_segment_is_packed_still_rest_in_it():
 @pytest.mark.long
 def test_late_order_rolls_back_no_command_that_is_being_packed(counts):
     old = large_book_that_is_being_packed()
-    old.packer._markets[0]._windows = TINY._replace(in_place=99)
+    old.packer.windows = TINY._replace(in_place=99)  # room to apply the order in place
     counts.clear()
     old.receive(TestAuthor(3).write(buy(200), hlc=old.history.packed_key[0] - 1))
     old.step_to_swap()

@@ -97,3 +97,11 @@ def test_inconsistent_book_is_rebuilt_before_it_is_packed(old):
     old.trade(4)
     assert old.replica.rebuilt_count == 1
     old.check()
+
+
+def test_order_that_the_state_table_has_lost_is_not_packed_as_closed(old):
+    entry = old.write(old.owner, sell(200, 5))
+    del old.history.live.engine._states[entry.author, 0, 0]
+    old.trade(4)
+    assert old.replica.rebuilt_count == 1
+    old.check()
