@@ -23,6 +23,7 @@ from bench.worlds import Measures, percentile
 from bench.worlds._logs import AUTHORS
 
 SETTINGS: dict[str, Any] = {
+    "case": "",  # a label for the table
     "orders": 100_000,
     "markets": 10,
     "resting": 0.2,  # the share of the orders that never trade
