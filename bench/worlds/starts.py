@@ -60,6 +60,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
 async def _measure(folder: Path, many: gb.Genesis, settings: dict[str, Any], seed: int) -> Measures:
     count = settings["orders"]
     await trio.sleep(count * GAP_MS / 1_000)
+    await _start_s(GENESIS, folder / "empty.db")  # so that no import is timed
     return {
         "batches_us": 1e6 * await _start_s(GENESIS, folder / "batches.db") / count,
         "markets_us": 1e6 * await _start_s(many, folder / "markets.db") / count,
