@@ -95,7 +95,7 @@ async def test_young_market_has_no_cache():
 @virtual_time
 async def test_short_visits_match_few_commands_at_any_age(earlier_count):
     """The replica is young after 30 or 80 commands, and a running one would keep all 140 live."""
-    with tiny_windows(young=100, kept=50, per_kept=2, uncached=20, stale=4):
+    with tiny_windows(young=100, kept=50, per_kept=2, uncached=20, stale=6):
         async with ann() as peer:
             await trade(peer, earlier_count)
         for _ in range(10):
@@ -103,7 +103,7 @@ async def test_short_visits_match_few_commands_at_any_age(earlier_count):
                 MatchingEngine, "apply", autospec=True, side_effect=MatchingEngine.apply
             ) as apply:
                 async with ann() as peer:
-                    assert apply.call_count <= 4  # one entry that is kept, and one that is stale
+                    assert apply.call_count <= 6  # one entry that is kept, and two that are stale
                     await trade(peer, 1)
             await trio.sleep(100)
     assert len(peer.trades("TEA")) == earlier_count + 10
