@@ -10,6 +10,7 @@ from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
 from support.repetition import repeated
 
+from gossipbook.consensus.absence import Absence
 from gossipbook.consensus.eligibility import Eligibility
 from gossipbook.consensus.engine import ConsensusEngine
 from gossipbook.framework import events
@@ -30,7 +31,11 @@ def doubt_only_with_links(doubt_jump, sync):
 
 
 def draft_despite_jump(draft, engine):
-    with patch.object(engine._outbox.clock, "is_jump_unconfirmed", False):
+    with (
+        patch.object(engine._outbox.clock, "is_jump_unconfirmed", False),
+        patch.object(engine.absence, "is_waiting", False),
+        patch.object(Absence, "holds_time", NEVER),
+    ):
         return draft(engine)
 
 
