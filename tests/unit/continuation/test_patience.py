@@ -87,6 +87,21 @@ async def test_late_order_trades_with_a_carried_one_unless_that_has_expired(tmp_
 
 
 @virtual_time
+async def test_unsent_order_counts_in_a_market_that_becomes_patient_unless_it_expires(tmp_path):
+    club = Club(tmp_path, hosted(closes=FRIDAY).changed(witnesses=[]))
+    async with club.open("ann") as ann, club.open("bob") as bob:
+        await ann.submit(offer(4))
+        await gb.wait_until_equal([ann, bob])
+    async with club.open("bob", alone=True) as bob:
+        await bob.submit(offer(5, expires=DAY))
+        await bob.submit(offer(6), client_id=1)  # signed with the close as its expiry
+    club.continue_with(patient=True)
+    async with club.open("ann") as ann, club.open("bob") as bob:
+        await bob.place(offer(6), client_id=1, retry=True)
+        assert [(order.price, order.expires) for order in bob.orders("TEA")] == [(6, None)]
+
+
+@virtual_time
 async def test_market_stays_patient_and_keeps_its_orders(tmp_path):
     club = Club(tmp_path, hosted(patient=True, closes=FRIDAY))
     async with club.open("ann", alone=True) as ann, club.open("bob") as bob:
