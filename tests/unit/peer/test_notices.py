@@ -123,8 +123,15 @@ def test_page_names_the_missing_witness_with_or_without_a_link():
     linked = {"caught_up": True, "links": [{}], "finality": {}, "stall": run_in_virtual_time(stall)}
     peers = [linked, linked | {"caught_up": False}, linked | {"caught_up": False, "links": []}]
     for text, is_warning in page_standings(peers):
-        assert is_warning and "Not final: 0 witnesses are" in text and "; dan is away" in text
+        assert is_warning and "Not final: " in text and "the host dan is away" in text
         assert "`join`" not in text
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+def test_page_says_that_the_host_is_away_where_that_is_no_stall():
+    finality = {"present": 0, "unlinked": 0, "needed": 1}
+    ((text, _),) = page_standings([{"caught_up": True, "links": [{}], "finality": finality}])
+    assert text.startswith("Not final: the host is away, and orders count when it returns.")
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
@@ -137,6 +144,9 @@ def test_page_keeps_a_name_with_dots_and_leaves_out_every_remedy():
             fields = {"message": stall.tell(lambda _: name)}
             peers.append({"caught_up": True, "finality": {}, "stall": fields})
             diagnosis = f"{stall.cause_in_words}; {name} {witness.problem_in_words}"
+            if problem == "away" and cause in ("offline", "no links"):
+                lead = "" if cause == "offline" else f"{stall.cause_in_words}; "
+                diagnosis = f"{lead}the host {name} {witness.problem_in_words}"
             expected.append([f"Not final: {diagnosis}. New trades may be rolled back.", True])
     assert page_standings(peers) == expected
 

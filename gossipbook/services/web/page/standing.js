@@ -4,6 +4,7 @@ import { nameOf } from "./peers.js";
 
 const MAX_NAMED = 3;
 const TENTATIVE = "New trades may be rolled back.";
+const HOST_AWAY = "the host is away, and orders count when it returns";
 // How the remedy in a stall's message begins. A full stop alone may belong to a name: "Dr. Ng".
 const REMEDY =
   /\. (?:An order counts|Check this|Wait[,;]|Waiting cannot|(?:Start|Repair) the|Upgrade them|Open a TCP|Run `)/;
@@ -20,9 +21,9 @@ export function describeStanding(peer) {
   if (stall) return [`${stalled}${TENTATIVE}`, true];
   const { present, unlinked, needed } = finality;
   // A peer that is not a witness needs no links to those that may be online.
-  if (present + unlinked < needed)
-    return [`Not final: ${present} of ${needed} needed witnesses reachable. ${TENTATIVE}`, true];
-  return ["", false];
+  if (present + unlinked >= needed) return ["", false];
+  const cause = needed === 1 ? HOST_AWAY : `${present} of ${needed} needed witnesses reachable`;
+  return [`Not final: ${cause}. ${TENTATIVE}`, true];
 }
 
 // A peer cannot tell a partition from a crash of the others, so it says only that books may differ.
