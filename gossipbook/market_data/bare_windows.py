@@ -28,7 +28,9 @@ Ohlcv: TypeAlias = tuple[Decimal, Decimal, Decimal, Decimal, Decimal]
 
 
 class BareWindows:
-    """At least one trade, in merge order. ``begin`` returns the start of a time's window."""
+    """At least one trade, in merge order. ``begin`` returns the start of a time's window, which
+    must never be earlier for a later time.
+    """
 
     def __init__(self, trades: list[BareTrade], begin: Callable[[datetime], datetime]) -> None:
         self._begin = begin

@@ -323,9 +323,11 @@ class Candles(Aggregate[list[Candle]]):
     """
 
     _bare: BareWindows | None = None  # the oldest trades, if they came in that form
+    _has_fixed_length = False  # a function's windows can recur, as when the clocks go back
 
     def __init__(self, length: Length | Callable[[datetime], datetime]) -> None:
         self._windows = Windows(length, _Prices)
+        self._has_fixed_length = not callable(length)
 
     def forget(self, latest: datetime) -> None:
         """Drop the candle that contains the time ``latest``, and all earlier candles. See
@@ -361,8 +363,9 @@ class Candles(Aggregate[list[Candle]]):
 
     @property
     def _takes_bare_trades(self) -> bool:
+        is_new = self._bare is None and not self._windows._windows
         # A subclass may want to see every event.
-        return type(self) is Candles and self._bare is None and not self._windows._windows
+        return type(self) is Candles and self._has_fixed_length and is_new
 
     def _add_bare_trades(self, trades: list[BareTrade]) -> None:
         if trades:

@@ -117,3 +117,14 @@ def test_subclass_is_given_every_event():
     old.trade(10)
     candles = with_candles(old, Counting(7))
     assert candles.count == 30 and candles.rows == model_candles(old, 7)
+
+
+def test_window_of_a_function_keeps_its_trades_if_it_recurs():
+    """Local half hours do so when the clocks go back, since their starts compare equal."""
+
+    def begin(time):
+        return time_at(ms_at(time) % (4 * PACE_MS))
+
+    old = OldReplica()
+    old.trade(10)
+    assert [candle.volume for candle in with_candles(old, Candles(begin)).rows] == [5, 5]
