@@ -22,7 +22,7 @@ from support.old_peers import (
 from support.old_replicas import counting_block_decodes, counting_page_decodes
 from support.store_files import folder_in_memory
 from support.tiny_windows import tiny_windows
-from support.trio_peers import drain_events
+from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -211,6 +211,29 @@ async def test_submit_that_is_cancelled_during_that_replay_returns_its_receipt()
             scope.cancel()
             await trio.sleep(WHILE_S)
             assert is_replaying(ann) and len(receipts) == 1
+
+
+async def test_receipts_after_a_lost_store_wait_until_reads_show_their_orders():
+    async def look_up_and_read():
+        (receipt,) = await ann.receipts(7)
+        found.append(ann.order(receipt.order_id))
+
+    network, found = gb.MemoryNetwork(), []
+    async with open_named("bob", network) as bob:
+        async with open_named("ann", network, bootstrap=["bob"]) as ann:
+            await trade(ann, TRADES)
+            await ann.submit(limit("buy", 1), client_id=7)
+            await gb.wait_until_equal([ann, bob])
+        async with (
+            open_named("ann", network, bootstrap=["bob"], alone=False) as ann,
+            trio.open_nursery() as nursery,
+        ):
+            nursery.start_soon(look_up_and_read)
+            async with replay_held_at(ann):
+                await until(lambda: ann.replica.deferrals.writer, "her log is recovered")
+                await trio.sleep(WHILE_S)
+                assert is_replaying(ann) and not found
+    assert found[0].state == "open"
 
 
 WAITS = {
