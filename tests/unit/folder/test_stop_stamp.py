@@ -58,7 +58,9 @@ def test_late_change_keeps_the_bounds(monkeypatch):
     reset_permissions(ANN.path)
     watermark.accept_new_permissions(ANN)
     monkeypatch.setattr(watermark, "WRITE_NS", 10**12)
-    assert watermark.examine(ANN) == watermark.FolderEvidence(FolderState.UNTOUCHED, 3, 7)
+    evidence = watermark.examine(ANN)
+    assert evidence.state is FolderState.UNTOUCHED
+    assert (evidence.log_length, evidence.seal_number) == (3, 7)
 
 
 @pytest.mark.parametrize("run", [run_folder, run_files])
