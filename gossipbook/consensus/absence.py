@@ -20,7 +20,8 @@ The witness is in one of these states::
 
 A link has *delivered* once we hold what it had when it opened, or when we woke. Later entries do
 not count, so a member that trades without pause is no obstacle. A present witness waits only if an
-old entry has arrived, so a link without a backlog delays no seal.
+old entry has arrived, so a link without a backlog delays no seal. Right after an absence, its dials
+are awaited too: its own first order would otherwise be sealed before any link has opened.
 
 A backlog is a claim, and anybody can backdate an entry. So a link gets the time that it has for
 catching up (``sync/progress.py``), and all waits are paid from one *credit*. No new link or key
@@ -38,6 +39,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.seal import MAX_BACKDATING_MS
 from gossipbook.log_ids import LogId
+from gossipbook.overlay.dialling import Dialling
 from gossipbook.overlay.flow_control import timeout_us
 from gossipbook.overlay.link import Link, PerLink
 from gossipbook.overlay.peering import Peering
@@ -80,16 +82,19 @@ class Absence(Component):
         context: Context,
         *,
         peering: Peering,
+        dialling: Dialling,
         fetching: Fetching,
         freshness: Callable[[], Freshness],
         is_founding: bool,
     ) -> None:
         super().__init__(context)
         self._peering = peering
+        self._dialling = dialling
         self._fetching = fetching
         self._freshness = freshness
         self._presence = Presence.PRESENT if is_founding else Presence.AWAY
         self._resumed_us = BEFORE_START_US  # the end of the latest sleep or pause
+        self._returned_us = 0  # the start, or the end of the latest absence
         self._deadlines_us: dict[Link, int] = {}  # of the links that have yet to deliver
         self._is_heard = PerLink(lambda _: False)  # no longer awaited, since the latest absence
         self._parted_ms = 0  # when the link of a heard member last closed
@@ -164,6 +169,9 @@ class Absence(Component):
 
     # ---------------------------------------------------------------- inputs
 
+    def start(self) -> None:
+        self._returned_us = self._outbox.now_us
+
     def on_link_up(self, link: Link) -> None:
         if self._sole_witness.is_this_peer:
             self._deadlines_us[link] = self._outbox.now_us + self._config.patience_us
@@ -193,7 +201,7 @@ class Absence(Component):
         links = self._peering.links.values()
         self._deadlines_us = dict.fromkeys(links, now_us + self._config.patience_us)
         if self._outbox.clock.jump_us > 0 or gap_us > LONG_PAUSE_US:
-            self._presence = Presence.AWAY
+            self._presence, self._returned_us = Presence.AWAY, now_us
             self._credit_us, self._reviewed_us = MAX_CREDIT_US, now_us
             for link in links:
                 self._is_heard[link] = False
@@ -232,12 +240,17 @@ class Absence(Component):
 
     def _has_reason_to_wait(self) -> bool:
         is_awaited = not all(map(self._is_late, self._deadlines_us))
-        is_redialling = self._freshness().is_redialling and not self._serves_members
-        if not (is_awaited or is_redialling):
+        if not (is_awaited or self._expects_link()):
             return False
         if not self._freshness().has_all_seals:
             return False  # it casts no vote anyway, and a recovery must not use up the credit
         return self._presence is Presence.AWAY or self._has_old_entry()
+
+    def _expects_link(self) -> bool:
+        """Return whether a first member may soon link. Dials get as long as in a catch-up."""
+        is_early = self._outbox.now_us < self._returned_us + self._config.confirm_grace_us
+        is_dialling = is_early and self._dialling.is_awaited
+        return (is_dialling or self._freshness().is_redialling) and not self._serves_members
 
     def _presence_after_review(self) -> Presence:
         if not self._sole_witness.is_this_peer:  # the seals that it lacks may yet make it that

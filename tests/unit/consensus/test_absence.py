@@ -4,6 +4,7 @@ from datetime import timedelta
 from random import Random
 
 import pytest
+import trio
 from oracles.judge import judge
 from support.absent_host import (
     ABSENCES,
@@ -18,9 +19,12 @@ from support.absent_host import (
     trades_at,
     until_final,
 )
+from support.hosted_laptops import crossing, open_laptops
 from support.scenario import events_of
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.consensus.pace import CLOSED_LOOP_GAP_US
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.adversaries import Backdater
@@ -80,6 +84,34 @@ def test_running_host_fetches_all_logs_of_a_new_link_before_it_seals(seed):
     cluster.heal()
     until_final(cluster)
     assert len(agreed) > 50 and trades_at(cluster.peers[HOST], final=True) == agreed
+
+
+def resume_folder(cluster):
+    """Restart the host as a folder does, which signs before any member has answered."""
+    cluster._start(cluster.peers[HOST], list(MEMBERS), alone=True)
+
+
+def test_order_at_the_hosts_start_awaits_the_members_that_it_is_dialling():
+    cluster = group(link=gb.Link(latency=(0.1, 0.1)))
+    cluster.submit(BOB, order("sell", expires=timedelta(seconds=10)))
+    until_final(cluster)
+    go_away(cluster, "stop")
+    cluster.submit(CAT, order("buy"))
+    cluster.run_for(15)
+    agreed = agree(cluster, MEMBERS)
+    resume_folder(cluster)
+    seconds_to_finality(cluster, HOST)
+    until_final(cluster)
+    assert agreed and trades_at(cluster.peers[HOST], final=True) == agreed
+
+
+def test_dials_that_nobody_answers_delay_only_the_first_second():
+    cluster = group(link=NEAR)
+    go_away(cluster, "stop")
+    cluster.partition([HOST])
+    resume_folder(cluster)
+    assert seconds_to_finality(cluster, HOST) < 1.3
+    assert max(seconds_to_finality(cluster, HOST) for _ in range(100)) < 0.15
 
 
 def test_new_link_without_a_backlog_delays_no_seal():
@@ -229,6 +261,21 @@ def test_absence_of_a_host_without_members_counts_as_time(is_open):
     until_final(cluster)
     return_alone(cluster)
     assert sealed(cluster).not_before_ms >= at(6).timestamp() * 1_000
+
+
+@virtual_time
+async def test_loop_of_orders_at_a_lone_host_lets_a_virtual_clock_advance(tmp_path):
+    async with open_laptops(tmp_path) as club:
+        await club.found()
+        await club.join(club.bob, listen=False)
+        await club.stop(club.bob, club.ann)
+        await trio.sleep(60)
+        ann = await club.start(club.ann)
+        await ann.place(crossing(1))
+        began_s = trio.current_time()
+        for _ in range(20):
+            await ann.place(crossing(1))
+        assert trio.current_time() - began_s > 19 * CLOSED_LOOP_GAP_US / 1e6
 
 
 def test_lone_halt_ends_its_orders_at_the_cost_of_two_seconds():
