@@ -18,15 +18,19 @@ These rules come before those of ``targets.py``:
 
 from collections.abc import Iterable
 
+from gossipbook.framework.component import Context
 from gossipbook.framework.interface import LinkId
-from gossipbook.gossip.targets import PUSH, Targets
+from gossipbook.framework.sole_witness import SoleWitness
+from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.targets import PUSH, ChooseTargets, Targets
 from gossipbook.gossip.turns import Wait
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head
 from gossipbook.log_ids import LogId
 from gossipbook.overlay.link import Link
-from gossipbook.overlay.mesh import NO_MESH
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.pings import Pings
+from gossipbook.overlay.status_flags import NO_MESH, StatusFlag
 
 HINTED_LINKS = 2
 """The number of links that get a hint of an entry that its author or a sole witness has pushed to
@@ -39,6 +43,20 @@ RELIES_ON_HUB = StatusFlag.DIRECT_SEALS | StatusFlag.ONE_LINK
 
 class WitnessTargets(Targets):
     """Always pushes our entries to the witnesses, and skips the links that a witness serves."""
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        pings: Pings,
+        fetching: Fetching,
+        choose_targets: ChooseTargets | None,
+    ) -> None:
+        super().__init__(
+            context, peering=peering, pings=pings, fetching=fetching, choose_targets=choose_targets
+        )
+        self._sole_witness = SoleWitness(context.own_id, context.replica)
 
     @property
     def is_hub(self) -> bool:

@@ -33,6 +33,11 @@ class Access(Component):
         self._just_removed: set[PeerId] = set()  # within ``REMOVAL_GRACE_US``
         self._outbox.add_timer("drop removed", self._end_grace)
 
+    @property
+    def members(self) -> frozenset[PeerId] | None:
+        """The present members; None in an open network."""
+        return self._replica.sealed.members
+
     def may_read(self, peer_id: PeerId) -> bool:
         """Return whether a peer may fetch entries from us. Members may, and so may a removed
         witness whose signature could still be needed.

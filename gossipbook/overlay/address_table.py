@@ -8,8 +8,8 @@ A peer has one address, and an address has one holder. ``claim`` settles each co
     OUR_DIAL     always                        always
 
 An address is *abandoned* if it fails, and its holder is an absent peer that has never lasted
-(``standing.py``). A bootstrap address or a witness's never is. So a liar, however long it stays,
-takes no address that may still work, and none at which we await a regular.
+(``standing.py``). A bootstrap address or a preferred peer's never is. So a liar, however long it
+stays, takes no address that may still work, and none at which we await a regular.
 
 A refused claim may still be true. Where the holder is in doubt, the address is therefore
 expedited (``known_peer.py``), and our own dial shows who is there.

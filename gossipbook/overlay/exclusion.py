@@ -11,6 +11,7 @@ which the other side does not know its key. One lying member can cause that warn
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.interface import Address, NotAdmitted, Warn, shown
+from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.util.limits import drop_oldest
@@ -35,6 +36,7 @@ class Exclusion(Component):
     def __init__(self, context: Context, *, peering: Peering) -> None:
         super().__init__(context)
         self._peering = peering
+        self._sole_witness = SoleWitness(context.own_id, context.replica)
         self._first_refused_us: dict[Address, int] = {}
         self._refusing: set[Address] = set()  # for at least ``REFUSED_FOR_US``
         self._has_warned = False
@@ -52,7 +54,7 @@ class Exclusion(Component):
         if not self._refusing or self._sole_witness.ignores_refusals:
             return False
         membership = self._replica.sealed.membership
-        witness_count = len(self._refusing & self._peering.witness_addresses())
+        witness_count = len(self._refusing & self._witness_addresses())
         tolerated = len(membership.witnesses) - membership.quorum
         if witness_count > tolerated:
             return True
@@ -108,4 +110,10 @@ class Exclusion(Component):
                 self._first_refused_us.pop(address, None)  # a link says nothing of other peers
 
     def _trusted_addresses(self) -> set[Address]:
-        return {*self._peering.address_book.bootstrap, *self._peering.witness_addresses()}
+        return {*self._peering.address_book.bootstrap, *self._witness_addresses()}
+
+    def _witness_addresses(self) -> set[Address]:
+        """Return the witnesses' addresses that we know from links to them, and not by gossip."""
+        witnesses = self._replica.sealed.membership.witnesses
+        stored = self._peering.exchange.stored.by_peer
+        return {stored[witness] for witness in witnesses if witness in stored}

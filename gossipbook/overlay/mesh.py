@@ -16,9 +16,6 @@ from collections.abc import Iterable
 from gossipbook.identity import PeerId
 from gossipbook.merkle import hash_bytes
 
-NO_MESH = 0
-"""The mesh digest of a peer that is not a witness, or has not sent a ping yet."""
-
 _TAG = b"gossipbook/1 mesh"
 
 

@@ -9,13 +9,14 @@ flags are ignored.
 
 from enum import IntFlag, unique
 
-from gossipbook.overlay.mesh import NO_MESH
-
 _SHIFT = 44
 _MESH_SHIFT = 28
 _DISTANCE_SHIFT = 9
 
 MAX_FETCH_DISTANCE = 3
+
+NO_MESH = 0
+"""The mesh digest of a peer that has no fellows (``policy.py``), or has not sent a ping yet."""
 
 
 @unique

@@ -17,6 +17,7 @@ from gossipbook.framework.interface import Address
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.identity import PeerId
 from gossipbook.overlay.address_book import AddressBook
+from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.standing import LASTING_US
 from gossipbook.util.limits import drop_oldest
 
@@ -30,9 +31,12 @@ REORDER_US = 300_000_000
 class StoredAddresses(Component):
     """Decides which addresses of linked peers are persisted, and in which order."""
 
-    def __init__(self, context: Context, *, write_queue: WriteQueue, book: AddressBook) -> None:
+    def __init__(
+        self, context: Context, *, write_queue: WriteQueue, policy: Policy, book: AddressBook
+    ) -> None:
         super().__init__(context)
         self._write_queue = write_queue
+        self._policy = policy
         self._book = book
         self._first_link_us: int | None = None
         self._reorder_us = 0
@@ -92,8 +96,7 @@ class StoredAddresses(Component):
                 self._write(peer_id, self.by_peer[peer_id])
 
     def _is_visitor(self, peer_id: PeerId) -> bool:
-        sealed = self._replica.sealed
-        if sealed.members is not None or peer_id in sealed.membership.witnesses:
+        if self._replica.genesis.members is not None or peer_id in self._policy.preferred:
             return False
         return peer_id not in self.by_peer and not self._book.standings.rank(peer_id).is_lasting
 

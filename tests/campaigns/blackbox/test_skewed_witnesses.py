@@ -5,7 +5,7 @@ from campaigns.blackbox.governance import Governance
 from campaigns.blackbox.run import case_of, check_case, play_skewed_cases
 
 import gossipbook as gb
-from gossipbook.overlay.clock_sync import ClockSync
+from gossipbook.overlay.witness_time import WitnessClockSync
 
 pytestmark = pytest.mark.long
 
@@ -18,7 +18,7 @@ def test_witnesses_agree_on_a_time_between_their_clocks():
 
 @pytest.mark.soak
 def test_witnesses_that_keep_their_own_estimates_are_found(monkeypatch):
-    monkeypatch.setattr(ClockSync, "_agreed_offset_us", lambda *_: None)
+    monkeypatch.setattr(WitnessClockSync, "_agreed_offset_us", lambda *_: None)
     with pytest.raises(gb.NotConverged, match="stalled"):
         check_case(TIED)
 

@@ -9,7 +9,7 @@ from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
 from support.repetition import repeated
 
-from gossipbook.overlay import clock_sync
+from gossipbook.overlay import witness_time
 from gossipbook.sim.network import Network
 
 pytestmark = pytest.mark.long
@@ -39,7 +39,7 @@ def test_peer_that_takes_the_extreme_offer_is_found(monkeypatch, extreme, by_s):
     def extreme_offset_us(estimate, *, offers_us, **_):
         return extreme([estimate.offset_us, *offers_us.values()])
 
-    monkeypatch.setattr(clock_sync, "agreed_offset_us", extreme_offset_us)
+    monkeypatch.setattr(witness_time, "agreed_offset_us", extreme_offset_us)
     play(Case(1, acts=(Misoffer(by_s=0),))).check()
     with pytest.raises(Violation, match=r"^witnesses' time"):
         play(Case(1, acts=(Misoffer(by_s=by_s),))).check()

@@ -17,6 +17,7 @@ from gossipbook.framework import events
 from gossipbook.framework.claims import ClaimPauses
 from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.overlay.clock_sync import ClockSync
+from gossipbook.overlay.witness_time import WitnessClockSync
 from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.signing.head_check import HeadCheck
 
@@ -88,7 +89,7 @@ SABOTAGES = {
     ),
     "host follows her guest": (replaced(SoleWitness, "leads_clocks", NEVER), 7, "host's clock"),
     "guest denies her sleep": (
-        wrapped(ClockSync, "_is_jump_refuted", believe_one_link),
+        wrapped(WitnessClockSync, "_is_jump_refuted", believe_one_link),
         7,
         "host's clock",
     ),

@@ -100,7 +100,7 @@ def test_founding_member_wants_a_link_to_her_although_it_has_another():
     club.run_for(2)
     club.leave(HOST)
     club.run_for(1)
-    assert club.peers[GUEST].running._peering.wanted_witnesses == (club.peers[HOST].peer_id,)
+    assert club.peers[GUEST].running._peering.wanted_peers == (club.peers[HOST].peer_id,)
 
 
 def test_guest_that_has_caught_up_links_to_no_stranger():
