@@ -21,6 +21,6 @@ Modules, in reading order::
     pull            anti_entropy.py, fetching.py, requests.py, head_pacing.py, downloads.py,
                     departure.py
     comparison      divergence.py, forks.py
-    with witnesses  witness_targets.py
+    with witnesses  witness_targets.py, totals_scrub.py
     public types    interface.py, outbox.py (re-exports only)
 """

@@ -1,4 +1,4 @@
-"""Push targets in a network with witnesses. A first reading can skip this module.
+"""Push targets in a network with witnesses.
 
 Witnesses change gossip in two ways. They cannot vote for a seal whose entries they lack, so they
 need each entry soon. And they are linked to each other, so most forwarding among them is wasted.
