@@ -1,13 +1,14 @@
-"""The overlay's policy: which peers it prefers, and whose clocks it trusts.
+"""Overlay policy: how many links a peer keeps, which it prefers, and whose clocks it trusts.
 
 By default all peers are equal: any link is as good as another, and each clock has one vote. A
 network with witnesses passes in a subclass (``witness_policy.py``), which prefers the witnesses.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sized
 
 from gossipbook.framework.apply_scheduler import ApplyScheduler
 from gossipbook.framework.component import Context
+from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import LinkId
 from gossipbook.identity import PeerId
 from gossipbook.overlay.clock_sync import ClockSync
@@ -62,3 +63,26 @@ class Policy:
         return ClockSync(
             self._context, apply_scheduler=apply_scheduler, links=links, member_links=member_links
         )
+
+
+# ---------------------------------------------------------------- the number of links
+
+
+def lacking_link_count(links: Sized, config: GossipConfig) -> int:
+    """Return how many links a peer lacks. In a small network, every peer lacks some."""
+    return max(0, config.link_target - len(links))
+
+
+def has_few_links(links: Sized, config: GossipConfig) -> bool:
+    """Return whether a peer lacks most of its links, so that a few departures could strand it."""
+    return 2 * len(links) < config.link_target
+
+
+def outbound_target(config: GossipConfig, *, peer_count: int, inbound_count: int) -> int:
+    """Return how many outbound links to keep. In a large network, half of each peer's links are
+    outbound and half inbound, so that all peers have about the same degree.
+    """
+    count = config.link_target - inbound_count
+    if peer_count > config.link_target:
+        count = min(count, config.link_target // 2)
+    return max(count, config.links_dialled)

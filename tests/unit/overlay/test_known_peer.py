@@ -1,7 +1,7 @@
 """The backoff that unproven addresses share."""
 
 from gossipbook.framework.config import GossipConfig
-from gossipbook.overlay.dial_throttle import DialThrottle
+from gossipbook.overlay.known_peer import DialThrottle
 
 SECOND_US = 1_000_000
 
