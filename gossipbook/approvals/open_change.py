@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Market
+from gossipbook.replica.listed_markets import Units
 from gossipbook.replica.revisions.market_change import MarketChange, Term
-from gossipbook.replica.revisions.rescale import Units
 
 
 @dataclass(slots=True, eq=False)

@@ -69,6 +69,14 @@ Roots: TypeAlias = tuple[Reference, ...]
 """The root blocks of the Merkle trees that form one market's ledger, oldest first."""
 
 
+class Origin(NamedTuple):
+    """The checkpoint at which a network's ledger begins."""
+
+    time_ms: int = 0
+    latest_ms: int = 0
+    """An upper bound on the times of the trades before that checkpoint."""
+
+
 class LedgerBlock(NamedTuple):
     """A ledger block as stored. ``id`` is the hash of ``data``. ``time_ms``, in Unix milliseconds,
     determines retention: none of the block's trades was signed or finalized later.

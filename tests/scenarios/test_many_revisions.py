@@ -11,7 +11,7 @@ from bench.worlds import growth
 from gossipbook.genesis import market as market_module
 from gossipbook.replica import checkpointer
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.revisions.rescale import Units
+from gossipbook.replica.listed_markets import Units
 from gossipbook.sim import Cluster, peer_key
 
 HALT = gb.ListMarket(gb.Market("TEA", closes=gb.HALTED))

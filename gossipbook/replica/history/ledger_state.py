@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from gossipbook.genesis import Genesis
-from gossipbook.ledger.query import Origin, Snapshot
-from gossipbook.ledger.tree import LedgerBlock, Reference, Segment, append
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import LedgerBlock, Origin, Reference, Segment, append
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.checkpointed_history import CheckpointedHistory
 from gossipbook.replica.extension import MarketLedger

@@ -26,8 +26,8 @@ from gossipbook.genesis import MAX_START_MS, Market, time_at
 from gossipbook.identity import PeerId
 from gossipbook.ledger.rows import Rows
 from gossipbook.log.entry import Entry
+from gossipbook.replica.listed_markets import Units
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.revisions.rescale import Units
 
 Position = tuple[int, int]
 """A command's position in this peer's log: the entry's seq, and the command's index in the entry.

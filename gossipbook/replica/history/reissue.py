@@ -39,7 +39,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER
 from gossipbook.replica.checkpoint import Checkpoint, log_length_at, resting_orders
-from gossipbook.replica.revisions.rescale import Units
+from gossipbook.replica.listed_markets import Units
 
 Position: TypeAlias = tuple[int, int]
 """The number of an entry of the key, and the index of a command in it."""

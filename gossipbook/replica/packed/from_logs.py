@@ -5,16 +5,16 @@ from collections.abc import Iterator, Mapping
 
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry
+from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.packed.backlog import Backlog
 from gossipbook.replica.packed.rows import Row
-from gossipbook.replica.revisions.market_table import MarketTable
 
 RUN_BYTES = 32_768
 """The size of the entries that one step decodes."""
 
 
 def fill_backlogs(
-    backlogs: Mapping[int, Backlog], log: AuthorLog, seqs: range, table: MarketTable
+    backlogs: Mapping[int, Backlog], log: AuthorLog, seqs: range, table: ListedMarkets
 ) -> Iterator[list[Entry]]:
     """Add some entries of a log to the backlogs of these markets, by index. Yields the entries of
     each step, as ``AuthorLog.contents`` has them. A fork between two steps may end the log early.

@@ -24,6 +24,7 @@ from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
 from gossipbook.replica.engine_guard import EngineGuard
+from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import NEVER, MarketReplica, Update
 from gossipbook.replica.packed import windows
 from gossipbook.replica.packed.calls import PackedCalls
@@ -34,7 +35,6 @@ from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
 from gossipbook.replica.packed.repair import repair
 from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.summary import Summary, summarize
-from gossipbook.replica.revisions.market_table import MarketTable
 
 TIDIED_MARKETS = 4
 """The number of markets that each tidying visits in rotation, to pack those that are quiet now."""
@@ -63,7 +63,7 @@ class Packer:
         *,
         logs: Mapping[LogId, AuthorLog],
         frontier: Frontier,
-        table: MarketTable,
+        table: ListedMarkets,
         delivery: DeliveryQueue,
         deferrals: Deferrals,
         guard: EngineGuard,

@@ -19,6 +19,7 @@ from gossipbook.replica.divergence.book_recheck import (
     damage_between,
     have_same_trades,
 )
+from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import CorruptHistory
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
 from gossipbook.replica.packed.from_logs import fill_backlogs
@@ -26,7 +27,6 @@ from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.replay import SegmentWriter
 from gossipbook.replica.packed.rows import END, START
 from gossipbook.replica.packed.segments import Segments
-from gossipbook.replica.revisions.market_table import MarketTable
 
 COMMAND_COST_US = 20
 """The estimated time to read a command from a page, and to match and pack it."""
@@ -39,7 +39,7 @@ class LogsAtCut:
         self,
         logs: Mapping[LogId, AuthorLog],
         lengths: Mapping[LogId, int],
-        table: MarketTable,
+        table: ListedMarkets,
         histories: Sequence[PackedHistory],
     ) -> None:
         self._logs = logs
@@ -49,7 +49,7 @@ class LogsAtCut:
         }
         self.steps = self._read(table)
 
-    def _read(self, table: MarketTable) -> Iterator[int]:
+    def _read(self, table: ListedMarkets) -> Iterator[int]:
         for author, length in self.lengths.items():
             for entries in fill_backlogs(self.backlogs, self._logs[author], range(length), table):
                 yield sum([max(len(entry.payload) // 8, 2) for entry in entries])

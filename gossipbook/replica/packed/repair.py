@@ -8,6 +8,7 @@ from gossipbook.book.events import Event, net_change
 from gossipbook.book.rollbacks import with_reason
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import MergeKey
+from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import NEVER, Changes, Update
 from gossipbook.replica.packed.from_logs import fill_backlogs
 from gossipbook.replica.packed.history import PackedHistory
@@ -15,14 +16,13 @@ from gossipbook.replica.packed.late_changes import LateChanges
 from gossipbook.replica.packed.replay import Replay
 from gossipbook.replica.packed.rows import START, count_through
 from gossipbook.replica.packed.segments import Segments
-from gossipbook.replica.revisions.market_table import MarketTable
 
 
 def repair(
     late: LateChanges,
     sound: Segments,
     missing: Mapping[AuthorLog, range],
-    table: MarketTable,
+    table: ListedMarkets,
     *,
     watched: bool,
 ) -> Update | None:

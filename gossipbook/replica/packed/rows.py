@@ -13,8 +13,8 @@ from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Pla
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
+from gossipbook.replica.listed_markets import Revision
 from gossipbook.replica.packed.compression import pack_columns, unpack_columns
-from gossipbook.replica.revisions.market_table import Revision
 
 Row: TypeAlias = tuple[int, Key, Instruction]
 """(effective hlc, key, command)"""

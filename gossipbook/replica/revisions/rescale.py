@@ -1,7 +1,6 @@
 """Converts a market to finer tick and lot sizes, at a revision or in a continuation."""
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.order_book import DumpedOrder
@@ -9,6 +8,7 @@ from gossipbook.book.snapshot import MarketSnapshot
 from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
+from gossipbook.replica.listed_markets import SAME_UNITS, Units
 
 MAX_TOTAL_LOTS = 1 << 112
 """The maximum total volume of a market, in lots, after conversion to finer units. The volume is
@@ -16,34 +16,6 @@ encoded in 128 bits, and the notional value in 256. The bits above the limit are
 trades.
 """
 MAX_NOTIONAL = 1 << 240
-
-
-class Units(NamedTuple):
-    """Conversion factors: the number of new ticks in an old tick, and of new lots in an old lot."""
-
-    ticks: int
-    lots: int
-
-    @staticmethod
-    def between(old: Market, new: Market) -> "Units":
-        """Return the factors that convert ticks and lots from ``old`` to ``new``. Raises UsageError
-        if a new tick or lot size does not divide the old one.
-        """
-        counts = []
-        for name in ("tick_size", "lot_size"):
-            old_numerator, old_denominator = getattr(old, name).as_integer_ratio()
-            new_numerator, new_denominator = getattr(new, name).as_integer_ratio()
-            count, rest = divmod(old_numerator * new_denominator, old_denominator * new_numerator)
-            if rest:
-                raise UsageError(
-                    f"invalid {name}={getattr(new, name):f} for {new.symbol}: the current size is "
-                    f"{getattr(old, name):f}; give a size that divides this"
-                )
-            counts.append(count)
-        return Units(*counts)
-
-
-SAME_UNITS = Units(ticks=1, lots=1)
 
 
 def units_between(old: Genesis, new: Iterable[Market]) -> tuple[Units, ...]:

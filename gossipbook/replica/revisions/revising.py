@@ -11,8 +11,9 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId, short
 from gossipbook.log.seal import MAX_BACKDATING_MS
+from gossipbook.replica.listed_markets import Units
 from gossipbook.replica.member_changes import Replace
-from gossipbook.replica.revisions.rescale import Units, converted
+from gossipbook.replica.revisions.rescale import converted
 
 
 def revised(

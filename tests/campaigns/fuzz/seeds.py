@@ -53,8 +53,7 @@ from gossipbook.log.seal import Seal, SealId, pack_votes
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.approval_payload import encode_listing
-from gossipbook.replica.extension import MarketLedger
-from gossipbook.replica.revisions.market_table import Approval
+from gossipbook.replica.extension import Approval, MarketLedger
 from gossipbook.storage.sqlite.cache_file import write_cache
 from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames

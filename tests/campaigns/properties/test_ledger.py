@@ -117,12 +117,12 @@ def do_nothing(*_: object) -> None:
 
 SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     "commands are not converted": (
-        "replica.revisions.market_table.in_finer_units",
+        "replica.listed_markets.in_finer_units",
         lambda command, market, *_: command._replace(market=market),
         2,
     ),
     "oversized commands are capped": (
-        "replica.revisions.market_table.in_finer_units",
+        "replica.listed_markets.in_finer_units",
         in_units,
         10,
     ),
@@ -133,7 +133,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
     ),
     "positions are not converted": ("replica.trade_sums.TradeTotals.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
-        "replica.revisions.market_table.MarketTable._resolve",
+        "replica.listed_markets.ListedMarkets._resolve",
         skip_unknown_revisions,
         8,
     ),

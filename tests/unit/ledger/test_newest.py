@@ -12,8 +12,8 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Placement
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.newest import Search
-from gossipbook.ledger.query import Origin, Snapshot
-from gossipbook.ledger.tree import append
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import Origin, append
 
 ANN, BEN, CAT = (bytes([number]) * 32 for number in range(3))
 OTHERS = [(CAT, CAT)]

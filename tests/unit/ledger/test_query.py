@@ -15,8 +15,8 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import Placement
 from gossipbook.genesis import time_at
 from gossipbook.ledger.builder import SegmentBuilder
-from gossipbook.ledger.query import Origin, Query, Reading, Snapshot
-from gossipbook.ledger.tree import append, block_id, decode_block
+from gossipbook.ledger.query import Query, Reading, Snapshot
+from gossipbook.ledger.tree import Origin, append, block_id, decode_block
 
 AUTHORS = [bytes([number]) * 32 for number in range(4)]
 

@@ -7,7 +7,7 @@ from reference.authors import GENESIS, TestAuthor, at, buy, sell
 
 from gossipbook.book.payload import Cancellation, Replacement, decode_calls, encode_payload
 from gossipbook.continuation.migration import continue_store, follow
-from gossipbook.ledger.query import Origin
+from gossipbook.ledger.tree import Origin
 from gossipbook.log_ids import numbered
 from gossipbook.replica.extension import Extension, MarketLedger
 from gossipbook.replica.history.reissue import ReissuedEntry, ReissueQueue
