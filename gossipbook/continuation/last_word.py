@@ -12,28 +12,17 @@ from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections.abc import Iterable
 from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from gossipbook.errors import UsageError
 from gossipbook.identity import Keypair, PeerId, short, verify
 from gossipbook.log.seal import FINAL, NO_SEAL, SealId, Vote
-from gossipbook.replica.stored import NEVER, StoredState
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED as LAST_WORD_SIGNED
+from gossipbook.replica.stored import StoredState
 
 if TYPE_CHECKING:
     from gossipbook.replica.membership import Membership
     from gossipbook.replica.replica import Replica
-
-LAST_WORD_SIGNED: Final = NEVER + 1
-"""The value of ``StoredState.votes_from`` once a witness has signed its last word (its final vote
-state). Such a witness never votes again. In contrast, the value is ``NEVER`` for a witness that has
-lost its votes, and that witness resumes voting once it has caught up.
-"""
-
-LAST_WORD_SIGNED_VOTES_LOST: Final = NEVER + 2
-"""The value of ``StoredState.votes_from`` if a witness has signed its last word (its final vote
-state), and its store may have lost votes. The witness cannot issue a last word again, because the
-new one might omit a seal that is final elsewhere.
-"""
 
 _WORD = Struct(">32sQ32sI32s64s")
 _TAG = b"gossipbook/1 last word\0"

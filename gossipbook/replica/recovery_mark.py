@@ -31,6 +31,18 @@ ROLL_CALL_KEY = PeerId(bytes(PEER_ID_SIZE_BYTES))
 
 COPY_ID_SIZE_BYTES = 8
 
+LAST_WORD_SIGNED = NEVER + 1
+"""The value of ``StoredState.votes_from`` once a witness has signed its last word (its final vote
+state). Such a witness never votes again. In contrast, the value is ``NEVER`` for a witness that has
+lost its votes, and that witness resumes voting once it has caught up.
+"""
+
+LAST_WORD_SIGNED_VOTES_LOST = NEVER + 2
+"""The value of ``StoredState.votes_from`` if a witness has signed its last word (its final vote
+state), and its store may have lost votes. The witness cannot issue a last word again, because the
+new one might omit a seal that is final elsewhere.
+"""
+
 _VALUES_PER_STAGE = 1 << 32
 _SEAL_CLAIM = 1 << 31
 

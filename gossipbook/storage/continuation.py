@@ -13,11 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from gossipbook.continuation.last_word import (
-    LAST_WORD_SIGNED,
-    LAST_WORD_SIGNED_VOTES_LOST,
-    LastWord,
-)
+from gossipbook.continuation.last_word import LastWord
 from gossipbook.continuation.migration import continue_store, last_word_in, replica_of
 from gossipbook.continuation.names import with_names
 from gossipbook.continuation.state import with_omitted_terms
@@ -25,6 +21,7 @@ from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED, LAST_WORD_SIGNED_VOTES_LOST
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names

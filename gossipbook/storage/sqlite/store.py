@@ -30,12 +30,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import trio
 
-from gossipbook.continuation.losses import Losses
-from gossipbook.continuation.migration import follow, is_same_lineage
 from gossipbook.errors import StoreError, UsageError, WriteRolledBack, WriteUndecided
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
@@ -44,6 +42,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import PagedState, StoredState, Write, without_pruned
 from gossipbook.storage.environment import NO_ROOM, condition_of, explain
 from gossipbook.storage.interface import StoreAbilities
+from gossipbook.storage.lineage import is_same_lineage, migrated
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.cache_file import CacheFile
 from gossipbook.storage.sqlite.database import LogFile
@@ -55,6 +54,9 @@ from gossipbook.storage.sqlite.snapshot import is_being_copied
 from gossipbook.storage.sqlite.worker import Worker
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
+
+if TYPE_CHECKING:
+    from gossipbook.continuation.losses import Losses
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -214,7 +216,7 @@ class OpenSqliteStore:
             stored = file.load(packs=True)
             for problem in stored.damage:
                 log.warning("%s: %s", self._path, problem)
-            moved = follow(
+            moved = migrated(
                 held,
                 stored,
                 self._peer_id,

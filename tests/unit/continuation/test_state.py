@@ -10,9 +10,10 @@ from hypothesis import strategies as st
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.continuation.last_word import LAST_WORD_SIGNED, LastWord
+from gossipbook.continuation.last_word import LastWord
 from gossipbook.continuation.migration import continue_store, follow, last_word_in, replica_of
 from gossipbook.errors import StoreError, UsageError
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED
 from gossipbook.sim import Cluster
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
