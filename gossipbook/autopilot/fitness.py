@@ -25,7 +25,7 @@ from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.sync.backfill import Backfill
-from gossipbook.sync.freshness import Freshness
+from gossipbook.sync.seal_freshness import SealFreshness
 
 MAX_SKEW_US = MAX_CORRECTION_US // 2
 """The error of a usable clock. Any two of those can agree on the time without a third."""
@@ -38,7 +38,7 @@ class Fitness(Component):
         self,
         context: Context,
         *,
-        freshness: Freshness,
+        freshness: SealFreshness,
         own: OwnLog,
         head_check: HeadCheck,
         eligibility: Eligibility,

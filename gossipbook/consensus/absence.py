@@ -31,8 +31,8 @@ adds to that.
 from collections.abc import Callable
 from enum import Enum, auto
 
+from gossipbook.framework.claims import CLAIM_PAUSE_US
 from gossipbook.framework.component import Component, Context
-from gossipbook.framework.sole_witness import CLAIM_PAUSE_US
 from gossipbook.genesis import HALTED, Genesis, ms_at
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.log.clock import hlc_at
@@ -44,7 +44,8 @@ from gossipbook.overlay.flow_control import timeout_us
 from gossipbook.overlay.link import Link, PerLink
 from gossipbook.overlay.peering import Peering
 from gossipbook.replica.closes import halted_orders_expire_ms
-from gossipbook.sync.freshness import BEFORE_START_US, Freshness
+from gossipbook.sync.freshness import BEFORE_START_US
+from gossipbook.sync.seal_freshness import SealFreshness
 
 OLD_MS = MAX_BACKDATING_MS // 2
 """An older entry belongs to a backlog. A younger one is sealed before a seal could redate it."""
@@ -84,7 +85,7 @@ class Absence(Component):
         peering: Peering,
         dialling: Dialling,
         fetching: Fetching,
-        freshness: Callable[[], Freshness],
+        freshness: Callable[[], SealFreshness],
         is_founding: bool,
     ) -> None:
         super().__init__(context)

@@ -7,6 +7,9 @@ CLAIM_TIMEOUT_US = 20_000_000
 one round trip, and ignoring a true claim could make us equivocate, so this allows many retries.
 """
 
+CLAIM_PAUSE_US = 3_000_000
+"""Ample for an honest link to back its claim, and short enough for a ``submit`` to wait it out."""
+
 MAX_PAUSES = 4
 """The number of claims that may pause one process, because keys may be free."""
 

@@ -8,7 +8,7 @@ from gossipbook.framework.interface import Output, Send, SetTimer
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.protocol.messages import kind_of
+from gossipbook.protocol.codec import MARKET_CODEC
 
 ROUTINE_TIMERS = "ping", "suspect", "compare", "peers", "renew"
 ROUTINE_MESSAGES = Ping, Pong, Compare, Peers
@@ -17,5 +17,5 @@ ROUTINE_MESSAGES = Ping, Pong, Compare, Peers
 def is_routine(output: Output) -> bool:
     """Return whether a healthy network produces such outputs even while nothing changes."""
     if isinstance(output, Send):
-        return kind_of(output.data) in ROUTINE_MESSAGES
+        return MARKET_CODEC.kind_of(output.data) in ROUTINE_MESSAGES
     return isinstance(output, SetTimer)

@@ -9,13 +9,14 @@ from gossipbook.overlay.access import Access
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.signing.guard import Obstacle
 from gossipbook.signing.recovery_wait import RECOVERY_WAIT_US
 
 ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US
 """The further time for a newcomer's submission."""
 
 
-class RecoveryWatch(Component):
+class RecoveryWatch(Component, Obstacle):
     """Follows the flag ``LOST_VOTES`` in the sole witness's pings."""
 
     def __init__(self, context: Context, *, peering: Peering, access: Access) -> None:
@@ -26,7 +27,7 @@ class RecoveryWatch(Component):
         peering.pings.ping_round_callbacks.append(self._follow_witness)
 
     @property
-    def admission_slack_us(self) -> int:
+    def slack_us(self) -> int:
         """The further time for submissions; 0 unless a newcomer has lately seen a recovery."""
         return ADMISSION_SLACK_US if self._outbox.now_us < self._patient_until_us else 0
 

@@ -32,16 +32,14 @@ from collections.abc import Callable
 from gossipbook.framework.claims import CLAIM_TIMEOUT_US, ClaimTimer
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.sole_witness import MAX_HUB_MEMBERS
-from gossipbook.framework.write_queue import WriteQueue
+from gossipbook.gossip.components import Gossip
 from gossipbook.identity import PeerId, short
 from gossipbook.overlay.link import Link, PerLink
-from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.randomness import random_subset
 from gossipbook.replica.recovery_mark import ROLL_CALL_KEY, RecoveryMark, RollCallRecord
-from gossipbook.replica.stored import NEVER, StoredState
-from gossipbook.signing.first_state import FirstState, Start
-from gossipbook.signing.guard import SigningGuard
+from gossipbook.replica.stored import NEVER
+from gossipbook.signing.components import Signing
 from gossipbook.signing.vote_record import VoteRecord
 
 AWAITS_EVERY_MEMBER = (
@@ -67,32 +65,25 @@ class RollCall(Component):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
+        signing: Signing,
         *,
-        write_queue: WriteQueue,
-        peering: Peering,
-        guard: SigningGuard,
         record: VoteRecord,
-        start: Start,
-        first_state: FirstState,
-        stored: StoredState,
-        is_restored: bool,
-        confirms_log: Callable[[Link], bool],
-        is_syncing: Callable[[], bool],
         past_witnesses: Callable[[], frozenset[PeerId]] | None,
     ) -> None:
         super().__init__(context)
-        self._write_queue = write_queue
-        self._peering = peering
-        self._guard = guard
+        findings, stored = signing.findings, signing.findings.stored
+        self._write_queue = gossip.write_queue
+        self._peering = gossip.peering
+        self._guard = signing.own.guard
+        self._head_check = signing.head_check
         self._record = record
-        self._accepts_loss = start.accept_loss
-        self._copy_id = start.recorded.copy_id
-        self._confirms_log = confirms_log
-        self._is_syncing = is_syncing
+        self._accepts_loss = findings.start.accept_loss
+        self._copy_id = findings.start.recorded.copy_id
         self._past_witnesses = past_witnesses
         self._stored = stored.peers.get(ROLL_CALL_KEY, b"")
-        is_vouched_for = first_state.signs_at_once
-        self._is_log_in_doubt = (is_restored or bool(self._stored)) and not is_vouched_for
+        is_in_doubt = findings.is_store_restored or bool(self._stored)
+        self._is_log_in_doubt = is_in_doubt and not findings.first_state.signs_at_once
         has_lost_seals = bool(stored.damage) or RecoveryMark.decode(stored.votes_from) is not None
         self.is_open = self._is_log_in_doubt or has_lost_seals or bool(self._stored)
         """Whether the store may lack entries or seals of its key. Otherwise nobody is awaited."""
@@ -102,7 +93,7 @@ class RollCall(Component):
         self._claim_timers = PerLink(lambda _: ClaimTimer())
         self._first_reports = PerLink(lambda _: NEVER)  # seal numbers, since a witness moves on
         record.distrust_callbacks.append(self._open)
-        peering.pings.ping_round_callbacks.append(self._seek)
+        self._peering.pings.ping_round_callbacks.append(self._seek)
 
     @property
     def missing(self) -> set[PeerId]:
@@ -179,7 +170,7 @@ class RollCall(Component):
             timer = self._claim_timers[link]
             if self._has_delivered(link):
                 self._heard.add(link.peer_id)
-            elif self._is_syncing():
+            elif self._head_check.is_syncing():
                 timer.reset()
             elif timer.wait(now_us, progress=progress) >= CLAIM_TIMEOUT_US:
                 self._overdue.add(link.peer_id)
@@ -192,6 +183,9 @@ class RollCall(Component):
             link.reported_length(head.author) <= head.length or head.forked_at is not None
             for head in map(self._replica.head, link.logs)
         )
+
+    def _confirms_log(self, link: Link) -> bool:
+        return self._guard.has_ended or self._head_check.is_confirmed_by(link)
 
     def _hear_witness(self) -> None:
         for link in self._peering.witness_links():

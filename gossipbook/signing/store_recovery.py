@@ -10,11 +10,13 @@ first write is a mark (``replica/recovery_mark.py``), which then follows the dou
     the key may sign, or can never sign again                       CONFIRMED
 
 The mark also counts the time waited, so that a series of short runs comes to an end
-(``earlier_runs.py``).
+(``EarlierRuns``).
 
 A start that does not treat the store as lost, as without ``rejoin``, makes a weaker check. It
 leaves the mark until it signs an entry, or records from which seal it votes.
 """
+
+from collections.abc import Callable
 
 from gossipbook.framework.component import Component, Context
 from gossipbook.framework.write_queue import WriteQueue
@@ -23,14 +25,16 @@ from gossipbook.replica.recovery_mark import (
     JUST_LOST,
     RecoveryMark,
     Stage,
+    has_seal_claim,
     is_marked_lost,
+    with_seal_claim,
+    without_mark,
 )
-from gossipbook.replica.stored import StoredState
-from gossipbook.signing.earlier_runs import SETTLED_US, EarlierRuns
+from gossipbook.replica.stored import NEVER, Write
+from gossipbook.signing.first_state import SETTLED_US, Findings
 from gossipbook.signing.guard import SigningGuard
 from gossipbook.signing.head_check import CheckPhase, HeadCheck
 from gossipbook.signing.redial_wait import RedialPhase, RedialWait
-from gossipbook.signing.vote_record import VoteRecord
 
 MIN_SAVE_INTERVAL_US = 100_000
 """The interval between the first writes of the time waited. It then grows to a quarter of this
@@ -46,27 +50,27 @@ class StoreRecovery(Component):
         context: Context,
         *,
         write_queue: WriteQueue,
-        record: VoteRecord,
+        findings: Findings,
         guard: SigningGuard,
         head_check: HeadCheck,
         redial_wait: RedialWait,
-        earlier_runs: EarlierRuns,
-        stored: StoredState,
-        is_store_lost: bool,
     ) -> None:
         super().__init__(context)
         self._write_queue = write_queue
-        self._record = record
+        stored = findings.stored
+        self.record = StoredRecord(write_queue, stored.votes_from)
+        self.are_votes_unknown: Callable[[], bool] = lambda: False
+        """Returns whether the key is a witness that does not know yet from which seal it votes."""
         self._guard = guard
         self._head_check = head_check
         self._redial_wait = redial_wait
-        self._was_lost = is_store_lost
+        self._was_lost = findings.is_store_lost and not findings.may_only_look_lost
         self._is_suspect = stored.own_suspect
-        self._mark = earlier_runs.mark
+        self._mark = findings.earlier_runs.mark
         self._counted_from_us: int | None = None
         self._saved_us = 0
         self._is_departing = False
-        self.is_unfinished = is_store_lost or is_marked_lost(stored.votes_from)
+        self.is_unfinished = self._was_lost or is_marked_lost(stored.votes_from)
         """Whether this component needs to hear of steps and signatures."""
         self._outbox.add_timer("time waited", self._save_time)
 
@@ -75,8 +79,8 @@ class StoreRecovery(Component):
         the watermark shows the loss to the next start too.
         """
         self._redial_wait.start()
-        if self._was_lost and (self._record.is_missing_from_store or self._is_suspect):
-            self._record.set_mark(self._mark)
+        if self._was_lost and (self.record.has_no_votes or self._is_suspect):
+            self.record.set_mark(self._mark)
             self._write_queue.save()
 
     def after_step(self) -> None:
@@ -104,14 +108,14 @@ class StoreRecovery(Component):
             self._begin(JUST_LOST)
         else:
             return
-        self._record.set_mark(self._mark)
+        self.record.set_mark(self._mark)
         self.is_unfinished = True
 
     def finish(self) -> None:
         """Record that the log is confirmed."""
         self.is_unfinished = False
         self._begin(CONFIRMED)
-        self._record.set_mark(CONFIRMED)
+        self.record.set_mark(CONFIRMED)
         self._save()
 
     def on_departure(self, *, saves: bool) -> None:
@@ -122,7 +126,7 @@ class StoreRecovery(Component):
         self._outbox.reset("time waited", None)
 
     def _has_recovered(self) -> bool:
-        if self._is_suspect and self._record.is_recovering:
+        if self._is_suspect and self.are_votes_unknown():
             return False  # otherwise ``alone`` could vouch for the votes in a witness's backup
         return self._guard.is_granted or self._guard.has_ended
 
@@ -142,8 +146,8 @@ class StoreRecovery(Component):
     def _begin(self, mark: RecoveryMark) -> None:
         self._mark, self._counted_from_us = mark, None
         self._outbox.reset("time waited", None)
-        if self._record.is_marked_lost:
-            self._record.set_mark(mark)
+        if self.record.is_marked_lost:
+            self.record.set_mark(mark)
 
     def _save_time(self) -> None:
         if self._counted_from_us is None or not self._is_waiting():
@@ -155,8 +159,8 @@ class StoreRecovery(Component):
         else:
             waited_us = self._mark.waited_us + now_us - max(self._saved_us, self._counted_from_us)
         self._mark, self._saved_us = RecoveryMark(self._mark.stage, waited_us), now_us
-        if self._record.is_marked_lost:
-            self._record.set_mark(self._mark)
+        if self.record.is_marked_lost:
+            self.record.set_mark(self._mark)
             self._save()
         interval_us = max((now_us - self._counted_from_us) // 4, MIN_SAVE_INTERVAL_US)
         self._outbox.after("time waited", interval_us)
@@ -164,3 +168,50 @@ class StoreRecovery(Component):
     def _save(self) -> None:
         if not (self._is_departing or self._write_queue.is_failing):
             self._write_queue.save()
+
+
+class StoredRecord:
+    """A store's ``votes_from``: the mark while there is one, and else a witness's vote record."""
+
+    def __init__(self, write_queue: WriteQueue, stored_value: int) -> None:
+        self._write_queue = write_queue
+        self.votes_from = without_mark(stored_value)
+        """The first seal from which the store itself has all votes; NEVER if it has no record."""
+        self._mark: RecoveryMark | None = None
+        self._has_seal_claim = has_seal_claim(stored_value)
+        self._written = stored_value  # the store's value, once the queued writes are durable
+
+    @property
+    def has_no_votes(self) -> bool:
+        return self.votes_from == NEVER
+
+    @property
+    def is_marked_lost(self) -> bool:
+        """Whether this run has marked the store as lost, and its log is not confirmed yet."""
+        return self._mark not in (None, CONFIRMED)
+
+    def set_mark(self, mark: RecoveryMark) -> None:
+        """Persist the stage of a lost store with the next write, unless that has a last word."""
+        if mark != self._mark and self.votes_from <= NEVER:
+            self._mark = mark
+            self._persist()
+
+    def set_votes_from(self, number: int) -> None:
+        self.votes_from = number
+        self._has_seal_claim = self._has_seal_claim and number == NEVER
+        self._persist()
+
+    def set_seal_claim(self, has_claim: bool) -> None:
+        """Persist whether the next run must wait for claimed seals, if the store has a mark."""
+        self._has_seal_claim = has_claim
+        if with_seal_claim(self._written, has_claim) != self._written:
+            self._write(self._written)
+
+    def _persist(self) -> None:
+        if self._mark == CONFIRMED and not self.has_no_votes:
+            self._mark = None  # the record of votes says more
+        self._write(self.votes_from if self._mark is None else self._mark.encode())
+
+    def _write(self, value: int) -> None:
+        self._written = with_seal_claim(value, self._has_seal_claim)
+        self._write_queue.add_write(Write(votes_from=self._written))

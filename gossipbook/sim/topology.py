@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from gossipbook.errors import UsageError
 from gossipbook.framework.config import GossipConfig
-from gossipbook.protocol.wiring import TransportTraits
+from gossipbook.gossip.components import TransportTraits
 from gossipbook.util.plain import plain
 
 NEVER_US = 1 << 62

@@ -16,11 +16,11 @@ from collections import Counter
 from collections.abc import Iterator
 
 from gossipbook.consensus.messages import Seals, Votes
+from gossipbook.framework.outbox import Message
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import ACCEPT, FINAL, STATE, Vote, unpack_votes
-from gossipbook.protocol.messages import Message
 from gossipbook.replica.stored import StoredState, restored
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Handovers

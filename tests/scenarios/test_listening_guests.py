@@ -54,8 +54,8 @@ async def test_undialable_guests_delay_only_a_member_that_recovers_its_log():
     async with market_of("home1", "home2") as group:
         await admit(group, "bob")
         with (
-            patch("gossipbook.protocol.wiring.first_state", return_value=FirstState.JOIN),
-            patch("gossipbook.protocol.wiring.is_store_lost", return_value=False),
+            patch("gossipbook.signing.first_state.first_state", return_value=FirstState.JOIN),
+            patch("gossipbook.signing.first_state.is_store_lost", return_value=False),
         ):
             assert await seconds_to_start(group, "bob") < 0.5  # as from a new member folder
         await group["bob"].place(limit("buy", 1))

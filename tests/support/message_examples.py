@@ -5,7 +5,11 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
 
 from gossipbook.book.order_types import IOC
 from gossipbook.consensus.witness_status import CannotVote
+from gossipbook.framework.outbox import Message
 from gossipbook.genesis import Genesis, Market
+from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.log.entry import KIND_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
@@ -22,31 +26,19 @@ from gossipbook.log.seal import (
     pack_votes,
 )
 from gossipbook.merkle import EMPTY_ROOT
+from gossipbook.overlay.peer_exchange import Peers
+from gossipbook.overlay.peering import Goodbye, KeyInUse
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.overlay.tunnels import Seeking, TunnelCall
 from gossipbook.protocol.messages import (
-    AllHeads,
     Chunk,
-    Compare,
-    ForkProofs,
     GetChunk,
-    GetEntries,
     GetHandovers,
-    GetHeads,
-    GetIds,
     GetSeals,
-    Goodbye,
     Handovers,
-    Ids,
-    KeyInUse,
-    Message,
-    News,
-    Peers,
-    Ping,
-    Pong,
     Seals,
     StateVotes,
     Votes,
-    YourHead,
 )
 from gossipbook.replica.approval_payload import encode_change, encode_listing
 from gossipbook.replica.checkpoint import Checkpoint
@@ -54,6 +46,7 @@ from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.member_changes import Admit
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
+from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.totals_download import GetSums, SumsPart
 

@@ -35,7 +35,6 @@ class Harness:
             clock_check,
             GossipConfig(),
             guard,
-            lambda _: None,
             writer,
         )
 

@@ -21,6 +21,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
+from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
 from gossipbook.market_data.columns import columns
 from gossipbook.overlay.link import Link
@@ -30,7 +31,6 @@ from gossipbook.peer_view import (
     have_equal_books,
     link_status,
 )
-from gossipbook.protocol.messages import News
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 from gossipbook.sim import peer_key

@@ -12,8 +12,8 @@ from campaigns.blackbox.floods import (
 from campaigns.blackbox.history import Violation
 from support.repetition import soak_except
 
+from gossipbook.signing.backpressure import SealBackpressure
 from gossipbook.signing.fair_share import FloodWatch
-from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.throttle import Throttle
 
 pytestmark = pytest.mark.long
@@ -38,7 +38,7 @@ def test_others_trade_and_the_bot_can_cancel_during_its_flood(name):
     ("owner", "name", "sabotaged", "rule"),
     [
         (Throttle, "is_asked", False, STAYS_FINAL),
-        (OwnLog, "_urgent_tokens", lambda *_: [], CANCELS_AT_ONCE),
+        (SealBackpressure, "_overcoming", lambda *_: set(), CANCELS_AT_ONCE),
         (FloodWatch, "_report", lambda *_: None, IS_NAMED),
     ],
 )

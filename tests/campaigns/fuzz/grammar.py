@@ -17,6 +17,10 @@ from reference.authors import at, buy, fresh
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.consensus.witness_status import CannotVote
+from gossipbook.framework.outbox import Message
+from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head
@@ -32,14 +36,17 @@ from gossipbook.log.seal import (
     pack_votes,
 )
 from gossipbook.log_ids import LogId, further_log
+from gossipbook.overlay.peer_exchange import Peers
+from gossipbook.overlay.peering import Goodbye, KeyInUse
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
 from gossipbook.protocol import messages
-from gossipbook.protocol.messages import Message
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.key_logs import MAX_HOLDING_LOGS
 from gossipbook.replica.seal_builder import SealBuilder
+from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.sync.totals_download import GetSums, SumsPart
 
@@ -60,29 +67,25 @@ class Grammar:
         self._everyone = [*[side.peer_id for side in side.harness.sides.values()], *pool.authors]
         some, number, root = self._some, self._number, self._root
         about_links = (
-            messages.KeyInUse,
+            KeyInUse,
             self.seeking,
             lambda: TunnelCall(self._author()),
-            lambda: messages.Ping(self._flags_token(), number()),
+            lambda: Ping(self._flags_token(), number()),
         )
         self._kinds: tuple[Callable[[], Message], ...] = (
-            lambda: messages.News(
-                some(self.run, most=2), some(self.head), self._coin(), self._coin()
-            ),
-            lambda: messages.GetEntries(some(self._range)),
-            lambda: messages.Compare(root(), *(number() for _ in range(5)), self._cuts()),
-            lambda: messages.AllHeads(
-                some(self.head), self.random.below(ALL_PARTS + 1), self._coin()
-            ),
-            lambda: messages.GetHeads(self._bytes(2_048)),
-            lambda: messages.GetIds(self._log(), some(number, least=1, most=16)),
-            lambda: messages.Ids(self._log(), some(lambda: (number(), self._bytes(32)), most=16)),
-            lambda: messages.Ping(number(), number()),
-            lambda: messages.Pong(number(), number()),
-            lambda: messages.Peers(some(lambda: (self._author(), self._address()))),
+            lambda: News(some(self.run, most=2), some(self.head), self._coin(), self._coin()),
+            lambda: GetEntries(some(self._range)),
+            lambda: Compare(root(), *(number() for _ in range(5)), self._cuts()),
+            lambda: AllHeads(some(self.head), self.random.below(ALL_PARTS + 1), self._coin()),
+            lambda: GetHeads(self._bytes(2_048)),
+            lambda: GetIds(self._log(), some(number, least=1, most=16)),
+            lambda: Ids(self._log(), some(lambda: (number(), self._bytes(32)), most=16)),
+            lambda: Ping(number(), number()),
+            lambda: Pong(number(), number()),
+            lambda: Peers(some(lambda: (self._author(), self._address()))),
             self.your_head,
-            lambda: messages.ForkProofs(self.proofs()),
-            lambda: messages.Goodbye() if self.random.below(20) == 1 else messages.Ping(0, 0),
+            lambda: ForkProofs(self.proofs()),
+            lambda: Goodbye() if self.random.below(20) == 1 else Ping(0, 0),
             lambda: messages.Votes(some(self.vote, least=1), (self.seal().encode(),)),
             lambda: messages.Seals(some(self._final, least=1, most=2)),
             lambda: messages.GetSeals(number(), has_lost_votes=self._coin()),
@@ -98,7 +101,7 @@ class Grammar:
                 self._bytes(32), self._small(), 1 << 40, self._bytes(self.random.below(60))
             ),
             lambda: self.random.choice(about_links)(),
-            lambda: messages.Ping(self.random.below(8) << FLAG_SHIFT, number()),
+            lambda: Ping(self.random.below(8) << FLAG_SHIFT, number()),
             lambda: GetBlock(self.block().id),
             self.block,
         )
@@ -178,15 +181,15 @@ class Grammar:
         ]
         return tuple([encode_run([entry]) for entry in entries])
 
-    def your_head(self) -> messages.YourHead:
+    def your_head(self) -> YourHead:
         """Draw a report of somebody's logs, which may list further ones, true or invented."""
         head = self.head()._replace(author=self.random.choice(self._everyone))
         if not self._pool.has_further_logs:
-            return messages.YourHead(head)
+            return YourHead(head)
         known = [log.author for log in self.side.replica.key_logs.of(head.author)]
         logs = [further_log(head.author, count=0, random=b"invented"), *known]
         further = self._some(lambda: self.head(self._one_of(logs)))
-        return messages.YourHead(head, further, self._number())
+        return YourHead(head, further, self._number())
 
     def head(self, log: LogId | None = None) -> Head:
         """Draw a log head: the true one, one near it, or one far beyond any log."""

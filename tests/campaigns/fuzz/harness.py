@@ -33,7 +33,9 @@ from gossipbook.errors import RemoteError
 from gossipbook.framework import interface
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, LinkId
+from gossipbook.framework.outbox import Message
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.fetching import News
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
@@ -42,7 +44,7 @@ from gossipbook.log.verification import Verifier
 from gossipbook.log_ids import numbered
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.messages import Message, News, decode_message
+from gossipbook.protocol.messages import decode_message
 from gossipbook.protocol.messages import encode_message as encoded
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update

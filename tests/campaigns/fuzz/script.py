@@ -29,13 +29,17 @@ from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Learn
+from gossipbook.framework.outbox import Message
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.anti_entropy import AllHeads, GetHeads
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import GetIds, Ids
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log_ids import located
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.overlay.status_flags import StatusFlag, ping_token
-from gossipbook.protocol import messages
-from gossipbook.protocol.messages import Message, News, encode_message
+from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.checkers import check_books, check_replay
 from gossipbook.sync.block_exchange import Block, GetBlock
 
@@ -347,16 +351,16 @@ class Script:
         """
         replica = self.harness.other(self.side).protocol.replica
         match request:
-            case messages.Ping(token):
+            case Ping(token):
                 return self._pongs(token)
-            case messages.GetIds(author, seqs):
+            case GetIds(author, seqs):
                 log = self._some_log(author)
                 ids = [(seq, log[seq].id) for seq in seqs if seq < len(log)]
-                return [messages.Ids(author, tuple(ids))]
-            case messages.GetEntries(ranges):
+                return [Ids(author, tuple(ids))]
+            case GetEntries(ranges):
                 return [self._some_of(ranges)]
-            case messages.GetHeads():
-                return [messages.AllHeads(tuple(replica.frontier.heads()))]
+            case GetHeads():
+                return [AllHeads(tuple(replica.frontier.heads()))]
             case GetBlock(id):
                 block = self.harness.other(self.side).store.blocks.get(id)
                 data = b"" if block is None else block.data
@@ -370,7 +374,7 @@ class Script:
         rest, clock = divmod(self.draws.below(256), len(OFFSETS_US))
         kind, offer = divmod(rest, len(OFFSETS_US))
         wall_us = self.harness.epoch_us + self.harness.now_us
-        plain = messages.Pong(token, wall_us + OFFSETS_US[clock])
+        plain = Pong(token, wall_us + OFFSETS_US[clock])
         offering = plain._replace(offer_us=wall_us + OFFSETS_US[offer])
         corrected = offering._replace(token=token | OFFER_BIT)
         return [[plain], [offering], [corrected], [offering, corrected]][kind]

@@ -11,13 +11,13 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.trio_peers import until
 
 import gossipbook as gb
-from gossipbook.protocol.messages import KINDS
+from gossipbook.protocol.messages import NUMBERS
 from gossipbook.services.metrics import serve
 
 
 def metrics() -> dict[str, dict[str, Any]]:
     """Scrape a peer, and return the type, labels and fixed label values of each series."""
-    message_kinds = {kind.__name__ for kind in KINDS if kind is not None}
+    message_kinds = {kind.__name__ for kind in NUMBERS}
     described = dict[str, dict[str, Any]]()
     for family in text_string_to_metric_families(trio.run(_scrape)):
         if not family.name.startswith("gossipbook_"):

@@ -18,8 +18,9 @@ from gossipbook.genesis import Market, time_at
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
+from gossipbook.overlay.pings import Ping
 from gossipbook.overlay.status_flags import StatusFlag, flags_in, ping_token
-from gossipbook.protocol.messages import Ping, encode_message
+from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
     SignedListing,

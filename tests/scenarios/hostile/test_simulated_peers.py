@@ -15,6 +15,9 @@ import gossipbook as gb
 from gossipbook.consensus.messages import MAX_VOTES
 from gossipbook.consensus.voting import MAX_VIEWS_AHEAD
 from gossipbook.framework.interface import Received
+from gossipbook.framework.outbox import Message
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import GetIds
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import (
@@ -29,16 +32,8 @@ from gossipbook.log.seal import (
     Vote,
 )
 from gossipbook.log.seal import pack_votes as packed
-from gossipbook.protocol.messages import (
-    GetEntries,
-    GetIds,
-    Message,
-    News,
-    Seals,
-    Votes,
-    YourHead,
-    encode_message,
-)
+from gossipbook.protocol.messages import Seals, Votes, encode_message
+from gossipbook.signing.head_check import YourHead
 from gossipbook.sim.adversaries import FalseBlocks, FalseUpgrades
 
 BYZANTINE, NON_WITNESS = 3, 4

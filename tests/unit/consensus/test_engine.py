@@ -10,11 +10,12 @@ from support.scenario import cluster_of, trade
 import gossipbook as gb
 from gossipbook.consensus.messages import MAX_VOTES, GetSeals, Votes
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
-from gossipbook.gossip.fetching import GetEntries
+from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.entry import encode_run, sign_entry
-from gossipbook.protocol.messages import KINDS, News, YourHead, encode_message
+from gossipbook.protocol.messages import NUMBERS, encode_message
+from gossipbook.signing.head_check import YourHead
 
-YOUR_HEAD_KIND = KINDS.index(YourHead)
+YOUR_HEAD_KIND = NUMBERS[YourHead]
 
 
 def test_restarted_witness_votes_although_head_check_replies_were_lost() -> None:

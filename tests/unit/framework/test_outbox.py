@@ -2,7 +2,8 @@
 
 from gossipbook.framework.outbox import Outbox
 from gossipbook.log.clock import Instant
-from gossipbook.protocol.messages import Ping, Pong, encode_message
+from gossipbook.overlay.pings import Ping, Pong
+from gossipbook.protocol.messages import encode_message
 
 
 def test_message_for_several_links_is_encoded_once():

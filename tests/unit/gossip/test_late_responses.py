@@ -6,9 +6,12 @@ import pytest
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
 from gossipbook.framework.interface import Send, TimerFired
+from gossipbook.gossip.anti_entropy import AllHeads
+from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.entry import EntryId
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import AllHeads, GetEntries, Ping, Pong, decode_message
+from gossipbook.overlay.pings import Ping, Pong
+from gossipbook.protocol.messages import decode_message
 
 
 def linked_peer():

@@ -8,9 +8,10 @@ import gossipbook as gb
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Dial, DialFailed, Learn, LinkUp, TimerFired
 from gossipbook.overlay.address_book import AddressBook
+from gossipbook.overlay.peer_exchange import Peers
 from gossipbook.overlay.scopes import Scopes
 from gossipbook.overlay.tunnels import Seeking
-from gossipbook.protocol.messages import Peers, decode_message
+from gossipbook.protocol.messages import decode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.transport.address import dial_address_of, localize, scope_of, without_zone
 

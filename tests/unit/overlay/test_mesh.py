@@ -8,11 +8,12 @@ import pytest
 from support.scenario import cluster_of, limit, trade
 
 import gossipbook as gb
+from gossipbook.gossip.fetching import News
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import Vote
 from gossipbook.overlay.mesh import mesh_digest
 from gossipbook.overlay.status_flags import StatusFlag, flags_in, mesh_in, ping_token
-from gossipbook.protocol.messages import KINDS, News, Votes
+from gossipbook.protocol.messages import NUMBERS, Votes
 
 NEAR = gb.Link((0.02, 0.02))
 DEAD = gb.Link(loss=1)
@@ -108,7 +109,7 @@ def test_witness_bridging_a_partition_forwards_entries_at_once(minority):
 def test_announced_entry_is_fetched_if_its_push_was_lost():
     cluster = witnesses(7, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     for peer in cluster.peers:
-        peer.outgoing = lambda frame: frame[1] != KINDS.index(Votes)
+        peer.outgoing = lambda frame: frame[1] != NUMBERS[Votes]
     cluster.set_link(lambda sender, receiver: DEAD if (sender, receiver) == (0, 3) else NEAR)
     began, receipt = cluster.now, cluster.submit(0, limit())
     cluster.run_for(0.5)
@@ -120,7 +121,7 @@ def test_witnesses_fetch_proposed_entries_that_only_the_leader_holds():
     cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
     voting = cluster.peers[0].running.consensus.voting
     (leader,) = [peer for peer in cluster.peers if peer.peer_id == voting.leader(0)]
-    is_push = bytes([KINDS.index(News), 2])  # `News` with the flag "complete", which replies lack
+    is_push = bytes([NUMBERS[News], 2])  # `News` with the flag "complete", which replies lack
     leader.outgoing = lambda frame: frame[1:3] != is_push
     receipt = cluster.submit(leader.index, limit())
     cluster.run_for(0.17)  # the minimum entry age, three vote delays, and one fetch round trip

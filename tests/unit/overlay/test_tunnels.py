@@ -17,6 +17,7 @@ from gossipbook.framework.interface import (
     TunnelFailed,
 )
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.components import TransportTraits
 from gossipbook.overlay.pings import Ping
 from gossipbook.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.overlay.tunnels import (
@@ -27,7 +28,6 @@ from gossipbook.overlay.tunnels import (
     TunnelCall,
 )
 from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.wiring import TransportTraits
 from gossipbook.randomness import SeededRandom
 
 OWN, OTHER, RELAY = (key(number).peer_id for number in (1, 2, 3))

@@ -27,6 +27,10 @@ from gossipbook.framework.interface import (
     Verified,
     Verify,
 )
+from gossipbook.framework.outbox import Message
+from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import ForkProofs, GetIds
 from gossipbook.gossip.push import SAVED_ROUNDS
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import (
@@ -43,20 +47,9 @@ from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
 from gossipbook.log.verification import Verifier
 from gossipbook.log_ids import count_before, numbered
-from gossipbook.protocol.messages import (
-    AllHeads,
-    Compare,
-    ForkProofs,
-    GetEntries,
-    GetIds,
-    Goodbye,
-    KeyInUse,
-    Message,
-    News,
-    Ping,
-    Pong,
-    YourHead,
-)
+from gossipbook.overlay.peering import Goodbye, KeyInUse
+from gossipbook.overlay.pings import Ping, Pong
+from gossipbook.signing.head_check import YourHead
 
 
 def forged(entry: Entry) -> Entry:

@@ -10,16 +10,9 @@ from support.message_examples import ALICE_HEAD, EXAMPLES
 
 from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, ProtocolViolation, RemoteError
-from gossipbook.protocol.messages import (
-    KINDS,
-    NUMBERS,
-    GetEntries,
-    GetIds,
-    News,
-    decode_message,
-    encode_message,
-    kind_of,
-)
+from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.forks import GetIds
+from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message, kind_of
 
 LIMIT = 1 << 20
 A, B = b"a" * 32, b"b" * 32

@@ -6,7 +6,8 @@ from support.repetition import repeated
 from support.scenario import GENESIS, cluster_of, limit
 
 import gossipbook as gb
-from gossipbook.protocol.messages import KINDS, News
+from gossipbook.gossip.fetching import News
+from gossipbook.protocol.messages import NUMBERS
 from gossipbook.services.health import problems
 from gossipbook.signing import backpressure
 from gossipbook.signing.backpressure import Pressure
@@ -93,7 +94,7 @@ def test_backpressure_lifts_when_quorum_is_lost(index, within_s):
 def test_backpressure_lifts_if_seals_keep_omitting_authors_entries():
     cluster = cluster_of(5, witnesses=4, config=TIGHT, settled_s=4)
     author = cluster.peers[OTHER]
-    author.outgoing = lambda frame: frame[1] != KINDS.index(News)
+    author.outgoing = lambda frame: frame[1] != NUMBERS[News]
     receipt = cluster.submit(OTHER, limit())
     waiting = cluster.submit_nowait(OTHER, limit())
     for _ in range(11):

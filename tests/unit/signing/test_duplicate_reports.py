@@ -5,7 +5,9 @@ from support.protocol_driver import Peer, key, outputs_of, sent_messages
 from gossipbook.framework.interface import Dial, DialFailed, LinkDown, LinkUp
 from gossipbook.log.entry import NO_ENTRY
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import KeyInUse, Ping, Pong, YourHead
+from gossipbook.overlay.peering import KeyInUse
+from gossipbook.overlay.pings import Ping, Pong
+from gossipbook.signing.head_check import YourHead
 
 CONFIRMATION = YourHead(Head(key(1).peer_id, 0, NO_ENTRY))
 

@@ -36,12 +36,13 @@ from gossipbook.framework.interface import (
     Verified,
     Verify,
 )
+from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import NO_ENTRY, Entry, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.verification import Verifier
 from gossipbook.protocol.machine import GossipProtocol, StoredState
-from gossipbook.protocol.messages import News, encode_message
+from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.signing.first_state import Start
 

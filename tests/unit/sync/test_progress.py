@@ -6,11 +6,14 @@ from support.lies import ORDER, Club
 from support.protocol_driver import Peer, key, ping
 
 from gossipbook.framework.interface import LinkDown
+from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
+from gossipbook.overlay.pings import Ping
 from gossipbook.overlay.status_flags import fetch_flags, ping_token
-from gossipbook.protocol.messages import AllHeads, Chunk, Compare, News, Ping
+from gossipbook.protocol.messages import Chunk
 from gossipbook.sync import progress
 
 

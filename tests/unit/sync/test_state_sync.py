@@ -29,22 +29,20 @@ from gossipbook.framework.interface import (
     Send,
     TimerFired,
 )
+from gossipbook.framework.outbox import Message
+from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import FINAL, NO_SEAL, STATE, Seal, SealedLog, Vote
+from gossipbook.overlay.pings import Ping, Pong
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.protocol.messages import (
     Chunk,
-    Compare,
     GetChunk,
-    GetEntries,
     GetHandovers,
     Handovers,
-    Message,
-    News,
-    Ping,
-    Pong,
     decode_message,
     encode_message,
 )

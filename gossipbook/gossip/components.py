@@ -1,0 +1,130 @@
+"""The components that keep a peer's links, and spread all entries over them."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from gossipbook.framework import interface
+from gossipbook.framework.apply_scheduler import ApplyScheduler
+from gossipbook.framework.component import Context
+from gossipbook.framework.write_queue import WriteQueue
+from gossipbook.gossip.anti_entropy import AntiEntropy
+from gossipbook.gossip.departure import Departure
+from gossipbook.gossip.divergence import Divergences
+from gossipbook.gossip.downloads import Downloads
+from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.forks import Forks
+from gossipbook.gossip.push import PushGossip
+from gossipbook.gossip.targets import ChooseTargets, Targets
+from gossipbook.overlay.access import Access
+from gossipbook.overlay.dialling import Dialling
+from gossipbook.overlay.exclusion import Exclusion
+from gossipbook.overlay.peering import Peering
+from gossipbook.overlay.policy import Policy
+from gossipbook.overlay.published import Published
+from gossipbook.overlay.scopes import Scopes
+
+
+class TransportTraits(NamedTuple):
+    """The properties of a transport that the protocol depends on."""
+
+    opens_tunnels: bool = False
+    relays_tunnels: bool = False
+    scopes: Scopes = Scopes()
+    reaches_everyone: bool = True
+    """False if there are peers that this one can never learn of, as in a fixed topology."""
+
+
+class Gossip:
+    """Constructs them. A higher component takes this whole, and keeps the parts that it uses.
+
+    Components register callbacks with ``Peering`` and ``Pings`` when they are constructed, so the
+    order of construction determines the order of some outputs.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        *,
+        bootstrap: Iterable[interface.Address],
+        transport: TransportTraits,
+        policy: Policy,
+        targets_class: type[Targets],
+        choose_targets: ChooseTargets | None,
+    ) -> None:
+        self.write_queue = WriteQueue(context)
+        self.apply_scheduler = ApplyScheduler(context, write_queue=self.write_queue)
+        self._build_overlay(context, transport, policy)
+        for address in bootstrap:
+            self.peering.address_book.add_bootstrap(address)
+        self._build_push(context, targets_class, choose_targets)
+        self._build_anti_entropy(context)
+
+    def _build_overlay(self, context: Context, transport: TransportTraits, policy: Policy) -> None:
+        self.access = Access(context)
+        self.peering = Peering(
+            context,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
+            policy=policy,
+            access=self.access,
+            scopes=transport.scopes,
+            reaches_everyone=transport.reaches_everyone,
+        )
+        self.pings = self.peering.pings
+        self.dialling = Dialling(context, peering=self.peering)
+        self.exclusion = Exclusion(context, peering=self.peering)
+        self.published = Published(context, peering=self.peering)
+
+    def _build_push(
+        self, context: Context, targets_class: type[Targets], choose_targets: ChooseTargets | None
+    ) -> None:
+        self.fetching = Fetching(context, peering=self.peering, pings=self.pings)
+        self.forks = Forks(
+            context,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
+            peering=self.peering,
+        )
+        downloads = Downloads(
+            context,
+            apply_scheduler=self.apply_scheduler,
+            peering=self.peering,
+            fetching=self.fetching,
+        )
+        targets = targets_class(
+            context,
+            peering=self.peering,
+            pings=self.pings,
+            fetching=self.fetching,
+            choose_targets=choose_targets,
+        )
+        self.push = PushGossip(
+            context,
+            write_queue=self.write_queue,
+            apply_scheduler=self.apply_scheduler,
+            peering=self.peering,
+            pings=self.pings,
+            fetching=self.fetching,
+            downloads=downloads,
+            forks=self.forks,
+            targets=targets,
+        )
+
+    def _build_anti_entropy(self, context: Context) -> None:
+        self.divergences = Divergences(context)
+        self.anti_entropy = AntiEntropy(
+            context,
+            apply_scheduler=self.apply_scheduler,
+            peering=self.peering,
+            fetching=self.fetching,
+            forks=self.forks,
+            push=self.push,
+            divergences=self.divergences,
+        )
+        self.departure = Departure(
+            context,
+            peering=self.peering,
+            fetching=self.fetching,
+            push=self.push,
+            anti_entropy=self.anti_entropy,
+        )
