@@ -219,5 +219,5 @@ class RollCall(Component):
         is_large = len(self._replica.sealed.members or ()) > MAX_HUB_MEMBERS
         if is_large and (self.is_open or self._peering.awaited):
             keys = random_subset(sorted(self.missing), self._config.link_target, self._random)
-            self._peering.awaited = tuple(keys)
+            self._peering.await_keys(keys)
             self._outbox.after("dial", 0)
