@@ -15,9 +15,7 @@ from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.push import PushGossip
 from gossipbook.gossip.targets import ChooseTargets, Targets
-from gossipbook.overlay.access import Access
 from gossipbook.overlay.dialling import Dialling
-from gossipbook.overlay.exclusion import Exclusion
 from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.published import Published
@@ -60,19 +58,17 @@ class Gossip:
         self._build_anti_entropy(context)
 
     def _build_overlay(self, context: Context, transport: TransportTraits, policy: Policy) -> None:
-        self.access = Access(context)
+        self.access = policy.access
         self.peering = Peering(
             context,
             write_queue=self.write_queue,
             apply_scheduler=self.apply_scheduler,
             policy=policy,
-            access=self.access,
             scopes=transport.scopes,
             reaches_everyone=transport.reaches_everyone,
         )
         self.pings = self.peering.pings
         self.dialling = Dialling(context, peering=self.peering)
-        self.exclusion = Exclusion(context, peering=self.peering)
         self.published = Published(context, peering=self.peering)
 
     def _build_push(

@@ -11,6 +11,7 @@ from gossipbook.framework.component import Context
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import LinkId
 from gossipbook.identity import PeerId
+from gossipbook.overlay.access import Access
 from gossipbook.overlay.clock_sync import ClockSync
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.status_flags import NO_MESH
@@ -21,6 +22,8 @@ class Policy:
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        self.access = Access(context)
+        """Who may link and read."""
 
     @property
     def preferred(self) -> tuple[PeerId, ...]:

@@ -16,6 +16,7 @@ from gossipbook.overlay.link import Link
 from gossipbook.overlay.mesh import mesh_digest
 from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.status_flags import NO_MESH
+from gossipbook.overlay.witness_access import WitnessAccess
 from gossipbook.overlay.witness_time import WitnessClockSync
 
 
@@ -28,6 +29,7 @@ class WitnessPolicy(Policy):
         self._replica = context.replica
         self._sole_witness = SoleWitness(context.own_id, context.replica)
         self._is_volunteer = is_volunteer
+        self.access: WitnessAccess = WitnessAccess(context)
 
     @property
     def preferred(self) -> tuple[PeerId, ...]:

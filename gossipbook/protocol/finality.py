@@ -16,7 +16,6 @@ determines the order of some outputs.
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
@@ -38,9 +37,13 @@ from gossipbook.framework import interface
 from gossipbook.framework.events import SyncProgress, markets_changed
 from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.gossip.targets import Targets
 from gossipbook.gossip.totals_scrub import TotalsScrub
 from gossipbook.gossip.witness_targets import WitnessTargets
+from gossipbook.log.entry import KIND_COMMANDS
+from gossipbook.overlay.exclusion import Exclusion
 from gossipbook.overlay.link import Link
+from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.tunnels import Seeking, TunnelCall, Tunnels
 from gossipbook.overlay.witness_policy import WitnessPolicy
 from gossipbook.protocol.codec import NO_CHANGE, Rule, one_token
@@ -51,6 +54,7 @@ from gossipbook.replica.stored import StoredState
 from gossipbook.signing.backpressure import Pressure, SealBackpressure
 from gossipbook.signing.fair_share import FloodWatch
 from gossipbook.signing.own_log import InFlight
+from gossipbook.signing.pruned_orders import PrunedCalls
 from gossipbook.signing.recovery_wait import RecoveryWait
 from gossipbook.signing.recovery_watch import RecoveryWatch
 from gossipbook.signing.roll_call import RollCall
@@ -90,17 +94,16 @@ class Finality:
         autopilot: bool,
     ) -> None:
         """The options are those of ``GossipProtocol``."""
-        if setup.replica.has_witnesses:
-            make_policy = partial(WitnessPolicy, is_volunteer=autopilot)
-            market = Components(
-                setup, codec=CODEC, make_policy=make_policy, targets_class=WitnessTargets
-            )
-        else:
-            market = Components(setup, codec=CODEC)
-        self.market = market
+        self.codec = CODEC
         self.replica = setup.replica
-        self._context = market.context
-        self._own_id, self._outbox = market.context.own_id, market.context.outbox
+        self._context = context = setup.context(CODEC)
+        policy = WitnessPolicy(context, is_volunteer=autopilot)
+        if self.replica.has_witnesses:
+            self.market = market = Components(setup, context, policy, WitnessTargets)
+        else:
+            self.market = market = Components(setup, context, Policy(context), Targets)
+        self._access = policy.access
+        self._own_id, self._outbox = context.own_id, context.outbox
         self._gossip, self._signing, self._catch_up = market.gossip, market.signing, market.catch_up
         self._signer = market.signing.signer
         self._is_volunteer = autopilot
@@ -109,7 +112,7 @@ class Finality:
         self._listed = self.replica.table.genesis  # as of the last check for changed markets
         self._followed: object = None  # the position at which `_follow_seals` has nothing to do
 
-        self._build_tunnels(setup)
+        self._build_overlay(setup)
         self._build_state_sync(setup.stored, trusted)
         self._build_recovery()
         self._build_consensus()
@@ -124,12 +127,12 @@ class Finality:
         self._extend_catching_up()
         self.consensus.restore(setup.stored)
         if self._may_lack_admissions():
-            self._gossip.access.accept_unknown_keys()
+            self._access.accept_unknown_keys()
 
     # ---------------------------------------------------------------- messages and inputs
 
     def message_rules(self) -> dict[type, Rule]:
-        may_read = self._gossip.access.may_read
+        may_read = self._access.may_read
         return {
             # Only new votes cost tokens, so the vote handlers charge the cost themselves.
             Votes: Rule(self.consensus.on_votes),
@@ -152,6 +155,7 @@ class Finality:
 
     def input_handlers(self) -> dict[type, Callable[[Any], object]]:
         return {
+            interface.NotAdmitted: self.exclusion.on_not_admitted,
             interface.TunnelFailed: self.tunnels.on_failed,
             interface.TunnelRequested: self.tunnels.on_requested,
             interface.BlockRead: self.blocks.on_read,
@@ -337,9 +341,21 @@ class Finality:
         head_check.is_syncing = lambda: self.state_sync.knows_later_checkpoint
         self.recovery_wait.change_callbacks.append(self._signer.on_obstacle_changed)
         self._signing.store_recovery.are_votes_unknown = lambda: self.vote_record.is_recovering
+        own.guard.is_excluded = self.exclusion.is_excluded
+        own.calls = PrunedCalls(self.replica, self._own_id)
+        own.next_reissue, own.reissued_commands = self._next_reissue, self._reissued_commands
         own.backpressure = self.backpressure
         own.expected_market = lambda symbol: self.own_approvals.listings.expected(symbol, queued=())
         self._signer.entry_callbacks.append(self._on_own_entry)
+
+    def _next_reissue(self) -> tuple[int, bytes] | None:
+        queue = self.replica.pruned_history.to_reissue
+        entry = queue.next(self.replica.head(self._own_id).length) if queue else None
+        return None if entry is None else (entry.kind, entry.payload)
+
+    def _reissued_commands(self) -> dict[int, bytes]:
+        entries = self.replica.pruned_history.to_reissue.entries()
+        return {entry.seq: entry.payload for entry in entries if entry.kind == KIND_COMMANDS}
 
     def _extend_catching_up(self) -> None:
         catch_up, freshness = self._catch_up, self.freshness
@@ -370,12 +386,13 @@ class Finality:
 
     # ---------------------------------------------------------------- construction
 
-    def _build_tunnels(self, setup: Setup) -> None:
+    def _build_overlay(self, setup: Setup) -> None:
         gossip = self._gossip
+        self.exclusion = Exclusion(self._context, peering=gossip.peering)
         self.tunnels = Tunnels(
             self._context,
             peering=gossip.peering,
-            access=gossip.access,
+            access=self._access,
             pings=gossip.pings,
             keypair=setup.keypair,
             can_open=setup.transport.opens_tunnels,
@@ -391,7 +408,7 @@ class Finality:
             context,
             write_queue=gossip.write_queue,
             peering=gossip.peering,
-            access=gossip.access,
+            access=self._access,
             keypair=self._signing.keypair,
         )
         self.checkpoints.restore(stored)
@@ -425,10 +442,15 @@ class Finality:
             past_witnesses=self._past_witnesses.members if self._is_volunteer else None,
         )
         self.recovery_wait = RecoveryWait(
-            context, gossip, signing, record=self.vote_record, roll_call=roll_call
+            context,
+            gossip,
+            signing,
+            access=self._access,
+            record=self.vote_record,
+            roll_call=roll_call,
         )
-        self.recovery_watch = RecoveryWatch(context, peering=gossip.peering, access=gossip.access)
-        StrandedLog(context, pings=gossip.pings, access=gossip.access)
+        self.recovery_watch = RecoveryWatch(context, peering=gossip.peering, access=self._access)
+        StrandedLog(context, pings=gossip.pings, access=self._access)
         self.freshness = SealFreshness(
             context,
             gossip.peering,
@@ -479,7 +501,7 @@ class Finality:
             write_queue=gossip.write_queue,
             apply_scheduler=gossip.apply_scheduler,
             peering=peering,
-            access=gossip.access,
+            access=self._access,
             pings=gossip.pings,
             keypair=signing.keypair,
             eligibility=eligibility,

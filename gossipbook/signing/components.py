@@ -28,7 +28,6 @@ class Signing:
             replica,
             KeyState.CONFIRMED if findings.first_state.signs_at_once else KeyState.UNCONFIRMED,
             findings.is_log_damaged,
-            gossip.exclusion.is_excluded,
         )
         may_step_back = gossip.peering.clock_sync.may_step_back
         clock_check = ClockCheck(own_id, replica, context.outbox.clock, may_step_back)

@@ -4,23 +4,19 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from gossipbook.book.payload import Cancellation, Instruction, Placement
-from gossipbook.errors import ClientIdTooOld
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.log.merge import merge_key
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
+from gossipbook.log_ids import LogId, located, numbered
 from gossipbook.replica.calls import Call, calls_in
-from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.pruned_orders import PrunedOrders, expiry_matches
 from gossipbook.signing.round_cap import may_have_been_capped
 
 
 class OwnCalls:
-    """One author's ``submit`` calls, indexed by client id. The calls are read from its logs
-    and from the oldest retained checkpoint.
+    """One author's ``submit`` calls, indexed by client id. They are read from its logs.
 
     Each lookup first indexes the entries that were appended since the previous lookup. The
     replica has a more compact index of the packed ones.
@@ -29,10 +25,7 @@ class OwnCalls:
     def __init__(self, replica: Replica, author: PeerId) -> None:
         self._replica = replica
         self._author = author
-        self._since: Checkpoint | None = None
         self._calls: dict[LogId, dict[int, Call]] = {}  # those of each log in their order
-        self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
-        self._highest_pruned_id = 0
         self._highest_id = 0
         self._indexed_lengths: dict[LogId, int] = {}
 
@@ -41,22 +34,10 @@ class OwnCalls:
 
         Several logs may have used the id. The result is then the first call with these
         ``commands``, since its repeats do not count. By default, those are the latest call's.
-
-        Raise ``ClientIdTooOld`` if the id is in pruned history.
         """
-        self._index_new_entries()
         calls = self._find_all(client_id)
-        if not calls and client_id <= self._highest_pruned_id:
-            raise ClientIdTooOld(
-                f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
-                f"was placed: only ids after {self._highest_pruned_id} are retained. Check your "
-                "trades and open orders, and give new calls a higher id"
-            )
         if len(calls) < 2:
             return calls[0] if calls else None
-        if self._replica.has_witnesses:  # a continuation has ended all logs but the first
-            calls.sort(key=lambda call: (call.seq < FIRST_FURTHER_NUMBER, call.seq))
-            return next((call for call in calls if self.is_same(call, commands)), calls[-1])
         calls.sort(key=lambda call: merge_key(self._entries_of(call)[0]))
         chosen = next((call for call in calls if self._matches(call, commands)), calls[-1])
         call_ids = self._call_ids(chosen)
@@ -73,7 +54,7 @@ class OwnCalls:
 
     def _aimed_at_original(self, command: Instruction) -> Instruction:
         """Return a command that names the order which it reaches."""
-        if isinstance(command, Placement) or self._replica.has_witnesses:
+        if isinstance(command, Placement):
             return command
         market = self._replica.market(self._replica.genesis.revisions[command.market].symbol)
         named = self._author, command.target_seq, command.target_index
@@ -97,21 +78,20 @@ class OwnCalls:
 
     def _is_void(self, call: Call) -> bool:
         """Return whether a fork has voided a call, so that a retry must place it again."""
-        return not (self._replica.has_witnesses or self._entries_of(call))
+        return not self._entries_of(call)
 
     def highest_id(self) -> int:
         """Return the highest client id in the author's logs; 0 if there is none."""
         self._index_new_entries()
-        return max(self._highest_id, self._highest_pruned_id)
+        return self._highest_id
 
     def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
         """Return whether a retry's ``commands`` match those of the original ``submit`` call, or of
-        one of its repeats, which may have other expiries. Pruned details are assumed to match.
+        one of its repeats, which may have other expiries.
         """
         if self._matches(call, commands):
             return True
-        others = () if self._replica.has_witnesses else self._find_all(call.client_id)
-        return any(self._matches(other, commands) for other in others)
+        return any(self._matches(other, commands) for other in self._find_all(call.client_id))
 
     def _matches(self, call: Call, commands: Sequence[Instruction]) -> bool:
         if len(commands) != call.length:
@@ -119,11 +99,11 @@ class OwnCalls:
         commands = [*map(self._replica.table.convert, commands)]
         if placed := self.commands_of(call):
             return self._matches_entry(call, commands, placed)
-        if self._entries_of(call):
-            return True  # the entry arrived before the seal that lists its market's revision
-        if self._pruned is None:
-            self._pruned = PrunedOrders(self._replica, self._author)
-        return self._pruned.could_come_from(call, commands)
+        return self._may_match(call, commands)
+
+    def _may_match(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        """Judge a retry whose original commands cannot be read."""
+        return True
 
     def _matches_entry(
         self, call: Call, commands: Sequence[Instruction], placed: Sequence[Instruction]
@@ -171,16 +151,6 @@ class OwnCalls:
 
     def _index_new_entries(self) -> None:
         replica = self._replica
-        if self._since is not replica.checkpoints[0]:
-            self._since = replica.checkpoints[0]
-            known = [call for call in self._since.calls if call.author == self._author]
-            self._calls = {}
-            for call in known:
-                log_id, _ = located(call.author, call.seq)
-                self._calls.setdefault(log_id, {})[call.client_id] = call
-            self._highest_pruned_id = max((call.client_id for call in known), default=0)
-            self._pruned = None
-            self._indexed_lengths = {}
         if replica.packer is not None:
             self._highest_id = max(self._highest_id, replica.packer.own_calls.highest_id)
         for log in replica.key_logs.of(self._author):
@@ -202,3 +172,22 @@ class OwnCalls:
                 calls[call.client_id] = call
                 self._highest_id = max(self._highest_id, call.client_id)
         self._indexed_lengths[log.author] = log.length
+
+
+def expiry_matches(
+    expires_ms: int, *, stored_ms: int, signed_ms: int, first_signed_by_ms: int | None
+) -> bool:
+    """Return whether a retried command's expiry, absolute or relative, is consistent with the
+    expiry ``stored_ms`` of the existing order.
+
+    A relative expiry counts from when the entry was first signed. That can be before ``signed_ms``,
+    since a continuation signs unsealed entries again. ``first_signed_by_ms`` is the latest possible
+    time of the first signature, or None if that time is known to be ``signed_ms``.
+    """
+    if expires_ms >= 0 or stored_ms == 0:
+        return expires_ms == stored_ms
+    lifetime_ms = -expires_ms
+    first_signed_ms = stored_ms - lifetime_ms
+    if first_signed_ms == signed_ms:
+        return True
+    return first_signed_by_ms is not None and first_signed_ms <= first_signed_by_ms

@@ -13,12 +13,14 @@ from gossipbook.book.commands import SIDES
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.order_types import ORDER_TYPES
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.errors import ClientIdTooOld
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
-from gossipbook.log_ids import is_same_log
+from gossipbook.log_ids import FIRST_FURTHER_NUMBER, is_same_log, located
 from gossipbook.replica.calls import Call
-from gossipbook.replica.checkpoint import RestingTerms, resting_orders
+from gossipbook.replica.checkpoint import Checkpoint, RestingTerms, resting_orders
 from gossipbook.replica.replica import Replica
+from gossipbook.signing.idempotency import OwnCalls, expiry_matches
 from gossipbook.signing.round_cap import has_had_close, may_have_been_capped
 
 Position = tuple[int, int]
@@ -26,6 +28,68 @@ Position = tuple[int, int]
 
 _TYPE_OUTCOMES = {outcome for order_type in ORDER_TYPES for outcome in order_type.outcomes}
 """The outcomes that depend on an order's type. Any other outcome says nothing about the type."""
+
+
+class PrunedCalls(OwnCalls):
+    """A key's calls with witnesses: those in its log, and those in the oldest retained checkpoint.
+
+    No fork voids a call here, and the engine rejects no repeats. Only a continuation can have
+    inherited several calls with one id.
+    """
+
+    def __init__(self, replica: Replica, author: PeerId) -> None:
+        super().__init__(replica, author)
+        self._since: Checkpoint | None = None
+        self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
+        self._highest_pruned_id = 0
+
+    def find(self, client_id: int, commands: Sequence[Instruction] = ()) -> Call | None:
+        """Raises ``ClientIdTooOld`` if the id is in pruned history."""
+        calls = self._find_all(client_id)
+        if not calls and client_id <= self._highest_pruned_id:
+            raise ClientIdTooOld(
+                f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
+                f"was placed: only ids after {self._highest_pruned_id} are retained. Check your "
+                "trades and open orders, and give new calls a higher id"
+            )
+        if len(calls) < 2:
+            return calls[0] if calls else None
+        calls.sort(key=lambda call: (call.seq < FIRST_FURTHER_NUMBER, call.seq))
+        return next((call for call in calls if self.is_same(call, commands)), calls[-1])
+
+    def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        """Pruned details are assumed to match."""
+        return self._matches(call, commands)
+
+    def _may_match(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        if self._entries_of(call):
+            return True  # the entry arrived before the seal that lists its market's revision
+        if self._pruned is None:
+            self._pruned = PrunedOrders(self._replica, self._author)
+        return self._pruned.could_come_from(call, commands)
+
+    def _is_void(self, call: Call) -> bool:
+        return False
+
+    def _aimed_at_original(self, command: Instruction) -> Instruction:
+        return command
+
+    def highest_id(self) -> int:
+        return max(super().highest_id(), self._highest_pruned_id)
+
+    def _index_new_entries(self) -> None:
+        replica = self._replica
+        if self._since is not replica.checkpoints[0]:
+            self._since = replica.checkpoints[0]
+            known = [call for call in self._since.calls if call.author == self._author]
+            self._calls = {}
+            for call in known:
+                log_id, _ = located(call.author, call.seq)
+                self._calls.setdefault(log_id, {})[call.client_id] = call
+            self._highest_pruned_id = max((call.client_id for call in known), default=0)
+            self._pruned = None
+            self._indexed_lengths = {}
+        super()._index_new_entries()
 
 
 class PrunedOrders:
@@ -136,22 +200,3 @@ class PrunedOrders:
         if order.reason == "expired" and not may_expire:
             return False
         return (price, market.lots_to_quantity(command.quantity)) == (order.price, order.quantity)
-
-
-def expiry_matches(
-    expires_ms: int, *, stored_ms: int, signed_ms: int, first_signed_by_ms: int | None
-) -> bool:
-    """Return whether a retried command's expiry, absolute or relative, is consistent with the
-    expiry ``stored_ms`` of the existing order.
-
-    A relative expiry counts from when the entry was first signed. That can be before ``signed_ms``,
-    since a continuation signs unsealed entries again. ``first_signed_by_ms`` is the latest possible
-    time of the first signature, or None if that time is known to be ``signed_ms``.
-    """
-    if expires_ms >= 0 or stored_ms == 0:
-        return expires_ms == stored_ms
-    lifetime_ms = -expires_ms
-    first_signed_ms = stored_ms - lifetime_ms
-    if first_signed_ms == signed_ms:
-        return True
-    return first_signed_by_ms is not None and first_signed_ms <= first_signed_by_ms

@@ -5,10 +5,10 @@ newcomer's submissions wait longer, since the witness admits nobody meanwhile.
 """
 
 from gossipbook.framework.component import Component, Context
-from gossipbook.overlay.access import Access
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.overlay.witness_access import WitnessAccess
 from gossipbook.signing.guard import Obstacle
 from gossipbook.signing.recovery_wait import RECOVERY_WAIT_US
 
@@ -19,7 +19,7 @@ ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US
 class RecoveryWatch(Component, Obstacle):
     """Follows the flag ``LOST_VOTES`` in the sole witness's pings."""
 
-    def __init__(self, context: Context, *, peering: Peering, access: Access) -> None:
+    def __init__(self, context: Context, *, peering: Peering, access: WitnessAccess) -> None:
         super().__init__(context)
         self._peering = peering
         self._access = access

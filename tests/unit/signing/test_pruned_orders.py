@@ -14,7 +14,7 @@ import gossipbook as gb
 from gossipbook.book.payload import to_instructions
 from gossipbook.genesis import time_at
 from gossipbook.replica.revisions.market_table import MarketTable
-from gossipbook.signing.idempotency import OwnCalls
+from gossipbook.signing.pruned_orders import PrunedCalls
 from gossipbook.sim import Cluster
 
 GENESIS = with_witness_terms(
@@ -199,7 +199,7 @@ def test_retry_is_accepted_while_its_market_revision_is_unknown(
     list_finer_units(cluster)
     cluster.submit(BOT, order(), 7)
     bot = cluster.peers[BOT]
-    calls = OwnCalls(bot.replica, bot.peer_id)
+    calls = PrunedCalls(bot.replica, bot.peer_id)
     call = calls.find(7)
     monkeypatch.setattr(bot.replica, "commands_in", MarketTable(GENESIS, None).commands_in)
     assert call is not None and not calls.commands_of(call)

@@ -7,7 +7,7 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from gossipbook.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.overlay.access import REMOVAL_GRACE_US
+from gossipbook.overlay.witness_access import REMOVAL_GRACE_US
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import GetChunk, Handovers
 
