@@ -3,9 +3,8 @@
 from gossipbook.framework.component import Context
 from gossipbook.gossip.components import Gossip
 from gossipbook.identity import Keypair
-from gossipbook.signing.clock_check import ClockCheck
 from gossipbook.signing.first_state import Findings
-from gossipbook.signing.guard import KeyState, SigningGuard
+from gossipbook.signing.guard import ClockCheck, KeyState, SigningGuard
 from gossipbook.signing.head_check import HeadCheck
 from gossipbook.signing.own_log import OwnLog
 from gossipbook.signing.pens import Pens, Writer

@@ -5,8 +5,7 @@ from reference.authors import GENESIS, START_MS, TestAuthor
 from gossipbook.framework.config import GossipConfig
 from gossipbook.log.clock import Instant, NetworkClock
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.clock_check import ClockCheck
-from gossipbook.signing.guard import KeyState, SigningGuard
+from gossipbook.signing.guard import ClockCheck, KeyState, SigningGuard
 from gossipbook.signing.own_log import InFlight, OwnLog
 from gossipbook.signing.pens import SimulatedPens, Writer
 

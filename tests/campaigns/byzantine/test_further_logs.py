@@ -7,7 +7,7 @@ from campaigns.byzantine.oracles import Violation
 from gossipbook.framework.claims import ClaimTimer
 from gossipbook.replica import key_logs
 from gossipbook.replica.key_logs import KeyLogs
-from gossipbook.signing.length_claims import LengthClaims
+from gossipbook.signing.objections import LengthClaims
 
 pytestmark = pytest.mark.long
 

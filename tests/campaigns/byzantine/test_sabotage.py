@@ -14,7 +14,7 @@ from gossipbook.overlay.address_table import AddressTable
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.signing.head_check import HeadCheck
-from gossipbook.signing.length_claims import LengthClaims
+from gossipbook.signing.objections import LengthClaims
 
 pytestmark = pytest.mark.long
 
