@@ -64,6 +64,9 @@ async def club_without_its_first_trades(**options_of_ben):
             await trade_in_a_block(ann)
     club.skipped_s += 200 * 86_400
     async with club.peer(1, keep_trades=KEEP) as ann:
+        async with club.peer(3):
+            await trio.sleep(1)  # the host's time away counts once a member has returned
+        club.stores[3] = gb.MemoryStore()  # without the old trades that it has just fetched
         await trade_in_a_block(ann)
         async with club.peer(2, **options_of_ben) as ben:
             await ann.place(tea("sell", "10.00", 2))
