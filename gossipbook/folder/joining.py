@@ -16,8 +16,8 @@ from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.resuming import Member
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair
-from gossipbook.peer.invitation import Invitation
-from gossipbook.peer.inviter import RETIRED
+from gossipbook.peer.final.invitation import Invitation
+from gossipbook.peer.final.inviter import RETIRED
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.signing.first_state import FolderEvidence, FolderState, Start
 from gossipbook.transport.handshake import OtherRelease

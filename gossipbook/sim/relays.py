@@ -1,4 +1,4 @@
-"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/forwarder.py``.
+"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/final/forwarder.py``.
 
 A tunnel links two witnesses through a relay peer. It consists of two connections (legs), each with
 its own latency, loss and bandwidth. The relay copies frames between the legs, bypassing its own

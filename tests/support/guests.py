@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import trio
 
-from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.final.invitation import Invitation
 from gossipbook.transport.join_frames import Request, Waiting
 
 

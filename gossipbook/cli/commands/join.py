@@ -14,7 +14,7 @@ from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.folder import joining
 from gossipbook.folder.member_folder import MemberFolder
 from gossipbook.folder.saved_address import Default
-from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.final.invitation import Invitation
 from gossipbook.util.printing import print_to_stderr
 
 NO_DISCOVERY = (

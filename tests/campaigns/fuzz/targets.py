@@ -56,7 +56,7 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
-from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.final.invitation import Invitation
 from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.approval_payload import (
     LegacyListing,

@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 import gossipbook as gb
-from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.final.invitation import Invitation
 from gossipbook.peer.peer import parse_addresses
 from gossipbook.transport.address import HostPort
 

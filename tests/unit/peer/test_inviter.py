@@ -12,8 +12,8 @@ from trio.testing import MockClock
 from unit.cli.desks import ALICE, BOB, CAROL, MEMBERS, linked
 
 import gossipbook as gb
-from gossipbook.peer.invitation import Invitation
-from gossipbook.peer.inviter import MAX_PENDING_GUESTS
+from gossipbook.peer.final.invitation import Invitation
+from gossipbook.peer.final.inviter import MAX_PENDING_GUESTS
 from gossipbook.transport.join_frames import Refusal, Request, Waiting, Welcome
 
 TEA = gb.Market("TEA", funds=gb.Funds(quantity=10, cash=500))

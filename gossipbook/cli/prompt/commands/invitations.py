@@ -9,8 +9,8 @@ from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, convert_duration
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
-from gossipbook.peer.invitation import ANY_NAME, Invitation
-from gossipbook.peer.invitation_table import Issued
+from gossipbook.peer.final.invitation import ANY_NAME, Invitation
+from gossipbook.peer.final.invitation_table import Issued
 from gossipbook.services.json_fields import Fields
 from gossipbook.transport.address import is_loopback
 from gossipbook.util.plurals import plural

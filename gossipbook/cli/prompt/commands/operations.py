@@ -8,7 +8,7 @@ from gossipbook.cli.prompt.arguments import Command
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.cli.prompt.status import answer_status
 from gossipbook.peer import inspection
-from gossipbook.peer.invitation import Invitation
+from gossipbook.peer.final.invitation import Invitation
 from gossipbook.services.health import problems, warnings
 from gossipbook.services.json_fields import link_fields, peer_fields
 

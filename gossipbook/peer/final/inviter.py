@@ -21,13 +21,18 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.peer.approving import failure, sign_approval
 from gossipbook.peer.conditions import until_log_is_sealed
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.invitation import ANY_NAME, Invitation, address_for_guests, lost_key_request
-from gossipbook.peer.invitation_table import InvitationTable, Issued, require_usable
+from gossipbook.peer.final.approving import failure, sign_approval
+from gossipbook.peer.final.invitation import (
+    ANY_NAME,
+    Invitation,
+    address_for_guests,
+    lost_key_request,
+)
+from gossipbook.peer.final.invitation_table import InvitationTable, Issued, require_usable
+from gossipbook.peer.final.pending_guests import name_to_admit, pending_guest
 from gossipbook.peer.member_lookup import find_key
-from gossipbook.peer.pending_guests import name_to_admit, pending_guest
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import Payload
 from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key

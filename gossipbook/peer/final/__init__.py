@@ -1,0 +1,1 @@
+"""What a running peer does only in a network with witnesses."""
