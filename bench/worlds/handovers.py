@@ -140,9 +140,9 @@ def _join(cluster: Cluster) -> Measures:
         cluster.restart(GUEST, store="lost")
     cluster.run_for(JOIN_S)
     spent_s = process_time() - began_s
-    chain = host.running.checkpoints.certificates.values()
+    chain = host._final_view.finality.checkpoints.certificates.values()
     handovers = {
         step.number for before, step in pairwise(chain) if step.witnesses != before.witnesses
     }
-    kept = handovers.intersection(guest.running.checkpoints.certificates)
+    kept = handovers.intersection(guest._final_view.finality.checkpoints.certificates)
     return {"join_cpu_s": spent_s, "fetched_percent": 100 * len(kept) / len(handovers)}

@@ -207,7 +207,7 @@ async def since_checkpoint(peer: gb.Peer) -> Answer:
     """Wait until all orders are final and the latest checkpoint is certified, then return the
     number of commands after that checkpoint.
     """
-    replica, checkpoints = peer.replica, peer.running.checkpoints
+    replica, checkpoints = peer.replica, peer._final_view.finality.checkpoints
     while (
         replica.oldest_unsealed_ms() is not None
         or checkpoints.number < replica.checkpoints[-1].number

@@ -1,7 +1,7 @@
 """What a member is told whose folder cannot vouch for its store, so that its peer must recover."""
 
 from gossipbook.folder.resuming import Member
-from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.signing.first_state import FirstState, FolderState
 
@@ -22,7 +22,7 @@ def recovery_advice(peer: Peer, member: Member) -> list[str]:
     """Return the lines that explain why a peer that has just opened must recover; none if it need
     not.
     """
-    is_guest = member.evidence.is_guest and not inspection.is_sole_witness(peer)
+    is_guest = member.evidence.is_guest and not final_inspection.is_sole_witness(peer)
     if is_guest or peer.running.first_state is not FirstState.RECOVER:
         return []
     advise = _after_loss if peer.running.is_store_lost else _after_copy

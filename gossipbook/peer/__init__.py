@@ -3,20 +3,18 @@
 Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
-    inputs in, outputs out      driver.py, submissions.py, held_calls.py, stop_budget.py
-    the driver's network tasks  dialer.py, connections.py, forwarder.py, other_releases.py
-    the driver's disk tasks     writer.py, ledger_io.py, cache_keeper.py
+    inputs in, outputs out      driver.py, submissions.py
+    the driver's network tasks  dialer.py, connections.py, other_releases.py
+    the driver's disk tasks     writer.py, cache_keeper.py
     how a task waits            waiting.py
-    what the calls wait for     conditions.py, approving.py
+    what the calls wait for     conditions.py
     saying why they wait        wait_notices.py, wait_causes.py
     saying why books differ     difference_notices.py, clock_faults.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
-                                continuation_notices.py, packed_histories.py
+                                packed_histories.py
     private addresses           address_advice.py
-    bills                       billing.py
-    admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
     for cli and services        inspection.py, member_lookup.py
     keys and their stores       key_file.py, reused_keys.py, shared_memory_pens.py
     stores with a cache         cached_start.py
-    stores of older releases    legacy_stores.py
+    only with witnesses         final/
 """

@@ -2,7 +2,7 @@
 
 from gossipbook.framework.interface import LOOPBACK, PUBLIC
 from gossipbook.peer.driver import Driver
-from gossipbook.transport.address import HostPort, scope_of, scope_of_host
+from gossipbook.transport.address import scope_of
 
 TRY_LAN = (
     "if the members share a local network and their addresses have changed, restart each with "
@@ -16,21 +16,8 @@ def lan_advice(driver: Driver) -> str | None:
         return None
     book = driver.protocol.address_book
     addresses = {*book.bootstrap, *book.addresses_by_peer.values()}
-    return TRY_LAN if any(_is_private(scope_of(address)) for address in addresses) else None
+    return TRY_LAN if any(is_private(scope_of(address)) for address in addresses) else None
 
 
-def invitation_advice(driver: Driver, address: HostPort) -> str | None:
-    """Return a warning if an invitation has a private address, although all links to other
-    machines cross the Internet. Its guest is then probably elsewhere too.
-    """
-    scopes = {link.scope for link in driver.protocol.links} - {LOOPBACK}
-    if scopes != {PUBLIC} or not _is_private(scope_of_host(address.host)):
-        return None
-    return (
-        f"{address.host} is a private address, which only guests on this network can dial; for "
-        "others, ask a member with an open port to invite, or open one and use --advertise"
-    )
-
-
-def _is_private(scope: str) -> bool:
+def is_private(scope: str) -> bool:
     return scope not in (PUBLIC, LOOPBACK)

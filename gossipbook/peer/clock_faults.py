@@ -5,8 +5,7 @@ of a link: one peer holds orders back, and the other's orders are held back. The
 applies is the answer, since each may cause the later ones::
 
     this machine's clock differs from the others' by more than is corrected
-    the clocks of this witness and its links form two halves, so nobody is outvoted
-    this member's time is ahead of the witnesses', or seems so if it has no link to one
+    a clock delays finality (``final/clock_faults.py``)
     this peer holds back orders that a linked peer may have applied
     a linked peer's clock is too slow to have applied our latest order
 
@@ -17,7 +16,6 @@ from collections.abc import Iterator
 from itertools import islice
 
 from gossipbook.framework.events import ClockSkew, describe_offset
-from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US, hlc_milliseconds
 from gossipbook.log_ids import key_of_log
@@ -27,86 +25,23 @@ MAX_UNLINKED_AUTHORS = 256
 """How many held-back logs are examined beside those of the links. A stranger can make thousands."""
 
 
-def clock_fault(peer: PeerView) -> str | None:
-    """Return the cause and the remedy, if a clock keeps books apart or delays orders."""
+def clock_fault(peer: PeerView, *, of_witnesses: str | None) -> str | None:
+    """Return the cause and the remedy, if a clock keeps books apart or delays orders.
+    ``of_witnesses`` is the fault that delays finality, if any.
+    """
     if peer.running.clock.jump_us:  # as after a sleep: the links' offsets are not valid yet
         return None
-    return (
-        own_skew(peer)
-        or _tie(peer)
-        or _lead_over_witnesses(peer)
-        or _presumed_lead(peer)
-        or _future_orders(peer)
-        or _slow_link(peer)
-    )
+    return own_skew(peer) or of_witnesses or _future_orders(peer) or _slow_link(peer)
 
 
 def own_skew(peer: PeerView) -> str | None:
     """Return the text of ``ClockSkew``, unless the other clocks follow this sole witness."""
-    clock = peer.running.clock
-    is_followed = (
-        SoleWitness(peer.peer_id, peer.replica).leads_clocks
-        and abs(clock.skew_us) <= MAX_CORRECTION_US
-    )
+    clock, finality = peer.running.clock, peer.running.finality
+    leads_clocks = finality is not None and finality.sole_witness.leads_clocks
+    is_followed = leads_clocks and abs(clock.skew_us) <= MAX_CORRECTION_US
     if is_followed or not clock.out_of_bounds:
         return None
     return str(ClockSkew(clock.skew_us, beyond_bound=True))
-
-
-def _tie(peer: PeerView) -> str | None:
-    if not (tie_us := peer.running.clock.tie_us):
-        return None
-    return (
-        f"this machine's clock is {describe_offset(-tie_us)} another peer's, and no majority "
-        "decides between them, so the witnesses may stall or keep the wrong time: set whichever "
-        "is wrong (NTP)"
-    )
-
-
-def _lead_over_witnesses(peer: PeerView) -> str | None:
-    """The latest time that a witness offers counts, so that one liar among several raises no alarm.
-    A witness is offered only estimates, which may differ from the time.
-    """
-    protocol, witnesses = peer.running, peer.replica.sealed.membership.witnesses
-    if peer.peer_id in witnesses:
-        return None
-    offers = [link.offer for link in protocol.links if link.peer_id in witnesses]
-    leads_us = [
-        protocol.clock.correction_us - offer.offset_us
-        for offer in offers
-        if offer.offset_us is not None
-    ]
-    if (lead_us := min(leads_us, default=0)) <= MAX_GAP_US:
-        return None
-    return (
-        f"this peer's time is {describe_offset(lead_us)} the witnesses', so its orders become "
-        "final that much later: set the clocks of this machine and of its links (NTP)"
-    )
-
-
-def _presumed_lead(peer: PeerView) -> str | None:
-    """Without a link to a witness, the only sign of a lead is an own order that no seal's time has
-    reached, and that is not due yet by the clock of a link.
-    """
-    protocol, sealed = peer.running, peer.replica.sealed
-    witnesses = sealed.membership.witnesses
-    if not witnesses or peer.peer_id in witnesses or any(map(protocol.link_to, witnesses)):
-        return None
-    waiting = peer.replica.first_unsealed(peer.peer_id)
-    if waiting is None or waiting.time_ms <= sealed.time_ms:
-        return None
-    waited_us = (protocol.present_ms - waiting.time_ms) * 1_000
-    for link in protocol.links:
-        if link.clock.offset_us is None:
-            continue
-        lead_us = protocol.clock.correction_us - link.clock.offset_us
-        if MAX_GAP_US < waited_us < lead_us <= 2 * MAX_CORRECTION_US:
-            return (
-                f"this peer's time is {describe_offset(lead_us)} the clock of "
-                f"{peer.name_of(link.peer_id)}, which may be why its orders become final late: "
-                "set the clocks of this machine and of its links (NTP)"
-            )
-    return None
 
 
 def _future_orders(peer: PeerView) -> str | None:

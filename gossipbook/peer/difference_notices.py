@@ -27,7 +27,6 @@ from gossipbook.framework.events import CORRUPT_COPY
 from gossipbook.log_ids import LogId, key_of_log
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.remote_log import RemoteLog
-from gossipbook.peer import inspection
 from gossipbook.peer.clock_faults import clock_fault, own_skew
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.wait_causes import UNDELIVERED
@@ -71,6 +70,7 @@ class DifferenceNotices:
         self._peer = peer
         self._driver = peer._driver
         self._protocol = peer.running
+        self._final = None if self._driver.final is None else self._driver.final.diagnosis
         self._waits = waits
         self._reviewed_s = -math.inf
         self._timings: dict[Kind, _Timing] = {}
@@ -108,10 +108,10 @@ class DifferenceNotices:
     # ---------------------------------------------------------------- the differences
 
     def _find(self) -> Iterator[Difference]:
-        peer, doubt = self._peer, self._driver.log.doubted_checkpoint
-        if fault := clock_fault(peer):
+        peer, final, doubt = self._peer, self._final, self._driver.log.doubted_checkpoint
+        if fault := clock_fault(peer, of_witnesses=None if final is None else final.clock_fault()):
             yield Difference(Kind.CLOCK, fault, is_logged=fault == own_skew(peer))
-        if advice := inspection.second_history(peer):
+        if final is not None and (advice := final.second_history()):
             yield Difference(Kind.HISTORY, advice, is_logged=True)
         elif missing := self._missing_dependency():
             yield missing
@@ -145,13 +145,13 @@ class DifferenceNotices:
 
     def _undelivered(self) -> Difference | None:
         """A download may leave any one log waiting, so only a standstill of all counts."""
-        protocol, replica = self._protocol, self._protocol.replica
-        if protocol.is_sync_stuck or protocol.recovery_wait.has_countdown:  # both say so themselves
-            return None
+        protocol, replica, final = self._protocol, self._protocol.replica, self._final
+        if final is not None and (final.missing_handovers() or final.has_countdown):
+            return None  # both say so themselves
         if not any(map(self._claims_more, protocol.links)):
             return None
         received_count = replica.entry_count - replica.key_logs.entry_count(protocol.own_id)
-        progress = received_count, replica.sealed.number, protocol.sync_progress
+        progress = received_count, replica.sealed.number, self._peer.sync_progress
         return Difference(Kind.UNDELIVERED, UNDELIVERED, subject=progress)
 
     def _claims_more(self, link: Link) -> bool:

@@ -97,7 +97,8 @@ async def open_peers(
                 **options,
             )
             peer = await stack.enter_async_context(opening)
-            peer._driver.hands_over = False
+            if peer._driver.final is not None:
+                peer._driver.final.stop.hands_over = False
             peers.append(peer)
         await wait_until_linked(peers, options.get("config") or GossipConfig())
         yield peers

@@ -13,6 +13,7 @@
     nobody                               it has no link, and discovery may find its peers
 
 A call that merely awaits its time, such as a market's close or the next listing, has no cause.
+``final/diagnosis.py`` supplies the causes that concern witnesses.
 """
 
 import logging
@@ -20,23 +21,17 @@ import math
 
 import trio
 
-from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.errors import ClockError, GossipbookError, OwnHeadUnconfirmed
-from gossipbook.framework.events import ClockSkew, until_host_returns
+from gossipbook.framework.events import ClockSkew
 from gossipbook.framework.interface import OTHER_RELEASE, shown
 from gossipbook.genesis.differences import spelling
 from gossipbook.overlay.dial_problems import dial_problems
-from gossipbook.peer import inspection
 from gossipbook.peer.address_advice import lan_advice
-from gossipbook.peer.conditions import why_meeting_is_awaited
 from gossipbook.peer.other_releases import QUIET_S
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.waiting import NOTICE_S, Call, Cause
 from gossipbook.peer_status import entries_ahead_and_behind
 from gossipbook.signing.head_check import MAX_ADDRESSES_IN_ERROR
-
-DIAGNOSIS_S = ONLINE_US / 1e6
-"""How long an uncertain diagnosis is held back: a witness that has left seems online so long."""
 
 RECOVERY = Cause("recovery", "", patience_s=math.inf)
 """The waits after a lost store announce themselves, even if no call waits."""
@@ -61,11 +56,6 @@ UNDELIVERED = (
 
 SLOW_STORE = "an order waits for a write to the store, which has not returned; check the disk"
 
-BACKLOG = (
-    "an order waits until this peer's earlier ones are final; submit fewer orders, or check the "
-    "witnesses' connections"
-)
-
 
 class WaitCauses:
     """Diagnoses the waits of one peer. It compares each look with the one before."""
@@ -74,6 +64,7 @@ class WaitCauses:
         self._peer = peer
         self._driver = peer._driver
         self._protocol = peer.running
+        self._final = None if self._driver.final is None else self._driver.final.diagnosis
         self._progress = self._current_progress()
         self._progressed_s = -math.inf
         self._oldest_submission: Call | None = None
@@ -97,28 +88,21 @@ class WaitCauses:
         own_cause = self._driver.waits.own_cause()
         if own_cause is not None and own_cause.comes_first:
             return own_cause
-        if wait and not (protocol.caught_up or protocol.freshness.has_all_seals):
+        final = self._final
+        if wait and not (protocol.caught_up or (final is not None and final.has_all_seals)):
             return self._behind()._replace(call=wait)
-        if protocol.consensus.is_stalled:
-            if protocol.replica.first_unsealed(protocol.own_id) is not None:
-                return self._stall(has_waited=True)
-            if call:
-                has_waited = wait is not None and protocol.now_us - wait.began_us >= NOTICE_S * 1e6
-                return self._stall(has_waited=has_waited)._replace(call=call)
-        return own_cause or self._meeting(wait) or self._slow_submission(submission)
-
-    def _meeting(self, wait: Call | None) -> Cause | None:
-        """An excused wait is not logged, and concerns only a peer whose own entries wait."""
-        protocol = self._protocol
-        is_unsealed = protocol.replica.first_unsealed(protocol.own_id) is not None
-        if not (wait and is_unsealed and protocol.consensus.stalls.is_wait_excused):
-            return None
-        text = why_meeting_is_awaited(self._driver, self._peer.name_of)
-        return Cause("meeting", text, patience_s=NOTICE_S / 2, call=wait) if text else None
+        if final is None:
+            return own_cause or self._slow_submission(submission)
+        return (
+            final.stall(wait, call)
+            or own_cause
+            or final.meeting(wait)
+            or self._slow_submission(submission)
+        )
 
     def _lost_peers(self) -> Cause | None:
         """A peer that only reads makes no call that could wait, but needs this advice too."""
-        is_alone_by_design = self._protocol.sole_witness.expects_no_links
+        is_alone_by_design = self._final is not None and self._final.expects_no_links
         return self._outage() if lan_advice(self._driver) and not is_alone_by_design else None
 
     def _download(self) -> Cause | None:
@@ -127,15 +111,15 @@ class WaitCauses:
             self._progress, self._progressed_s = progress, now_s
         if now_s >= self._progressed_s + NOTICE_S / 2:
             return None
-        if protocol.sync_progress is not None:
-            return Cause("download", str(protocol.sync_progress), log_level=None, repeats=True)
+        if (sync_progress := self._peer.sync_progress) is not None:
+            return Cause("download", str(sync_progress), log_level=None, repeats=True)
         ahead = (entries_ahead_and_behind(link, protocol.replica)[0] for link in protocol.links)
         held, missing = protocol.replica.entry_count, max(ahead, default=0)
         text = f"catching up: {held:,} of about {held + missing:,} entries have arrived"
         return Cause("download", text, log_level=logging.INFO, repeats=True) if missing else None
 
     def _current_progress(self) -> object:
-        return self._protocol.replica.entry_count, self._protocol.sync_progress
+        return self._protocol.replica.entry_count, self._peer.sync_progress
 
     def _cannot_sign(self, obstacle: GossipbookError) -> Cause:
         if isinstance(obstacle, OwnHeadUnconfirmed):
@@ -143,44 +127,43 @@ class WaitCauses:
                 return RECOVERY
             if not self._protocol.is_linked:
                 return self._outage()
-            if inspection.roll_call(self._peer):
+            if self._final is not None and self._final.has_roll_call:
                 return RECOVERY
         return Cause(type(obstacle).__name__, str(obstacle))
 
     def _behind(self) -> Cause:
-        protocol = self._protocol
+        protocol, final = self._protocol, self._final
         obstacle = protocol.submit_obstacle()
         if isinstance(obstacle, OwnHeadUnconfirmed | ClockError):
             return self._cannot_sign(obstacle)
-        if protocol.recovery_wait.has_countdown:
+        if final is not None and final.has_countdown:
             return RECOVERY
         if not protocol.is_linked:
             return self._outage()
         if protocol.clock.out_of_bounds:  # without a majority, it does not forbid signing
             skew = ClockSkew(protocol.clock.skew_us, beyond_bound=True)
             return Cause("clock", str(skew), log_level=None)
-        if stuck := inspection.second_history(self._peer):
+        if final is not None and (stuck := final.second_history()):
             return Cause("second history", stuck)
         topic = "behind", protocol.freshness.as_of_us  # it may have caught up between two looks
-        return Cause(topic, inspection.missing_handovers(self._peer) or UNDELIVERED)
+        missing_handovers = None if final is None else final.missing_handovers()
+        return Cause(topic, missing_handovers or UNDELIVERED)
 
     def _outage(self) -> Cause:
-        protocol = self._protocol
+        protocol, final = self._protocol, self._final
         problems = dial_problems(protocol.address_book, (), MAX_ADDRESSES_IN_ERROR)
         parts = [*problems] or [self._lack_of_addresses()]
         if not any(OTHER_RELEASE in problem for problem in problems):  # it may have dialled us
             parts += map(str, self._driver.other_releases.refusals(within_s=QUIET_S)[:1])
-        if protocol.sole_witness.is_this_peer:
+        remedy = KEEPS_TRYING if problems else NAME_A_PEER
+        if final is not None and final.is_host:
             remedy = "Have the other members start their peers"
-        else:
-            parts += self._absent_witnesses()
-            remedy = KEEPS_TRYING if problems else NAME_A_PEER
+        elif final is not None:
+            parts += final.absent_witnesses()
         if advice := lan_advice(self._driver):
             remedy += f". Or, {advice}"
-        host = protocol.sole_witness.key
-        is_unsealed = protocol.replica.first_unsealed(protocol.own_id) is not None
-        if is_unsealed and host is not None and host != protocol.own_id:
-            remedy += f". {until_host_returns(self._peer.name_of(host))}"
+        if final is not None and (awaited_host := final.awaited_host()):
+            remedy += f". {awaited_host}"
         text = f"this peer waits for a link: {'; '.join(parts)}. {remedy}"
         # The dialer logs only the failures of bootstrap addresses.
         is_logged = bool(protocol.address_book.bootstrap) and advice is None
@@ -198,33 +181,6 @@ class WaitCauses:
             )
         return "no address of another peer is known"
 
-    def _absent_witnesses(self) -> list[str]:
-        if not self._protocol.replica.has_witnesses:
-            return []
-        role = "witness" if self._protocol.sole_witness.key is None else "host"
-        return [
-            f"the {role} {self._peer.name_of(witness.peer_id)} {witness.problem_in_words}"
-            for witness in self._protocol.consensus.witness_monitor.diagnose().witnesses
-            if witness.problem == "away"
-        ]
-
-    def _stall(self, *, has_waited: bool) -> Cause:
-        """Consensus has logged the stall, and has waited ten seconds before that. So an own
-        command, or a call that ``has_waited`` as long, is told at once.
-        """
-        stall = self._protocol.consensus.witness_monitor.diagnose()
-        seal = self._protocol.replica.sealed.number
-        is_explained = stall.cause not in ("unknown", "behind", "slow")
-        text = stall.tell(self._peer.name_of)
-        if advice := lan_advice(self._driver):
-            text += f". Or, {advice}"
-        return Cause(
-            ("stall", seal) if self._protocol.is_linked else "outage",
-            text,
-            patience_s=0 if is_explained and has_waited else DIAGNOSIS_S,
-            log_level=None if advice is None else logging.WARNING,
-        )
-
     def _slow_submission(self, oldest: Call | None) -> Cause | None:
         """Under load, some submission always waits. Only one that was there last time counts."""
         before, self._oldest_submission = self._oldest_submission, oldest
@@ -232,5 +188,4 @@ class WaitCauses:
             return None
         if self._protocol.own.in_flight is not None:
             return Cause("slow store", SLOW_STORE, call=oldest)
-        has_witnesses = self._protocol.replica.has_witnesses
-        return Cause("backlog", BACKLOG, call=oldest) if has_witnesses else None
+        return None if self._final is None else self._final.backlog(oldest)

@@ -41,6 +41,7 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.transport.address import (
     HostPort,
@@ -200,7 +201,7 @@ class _Follower:
         if self._discovery is None or trio.current_time() < self._searched_s + SEARCH_S:
             return
         self._searched_s = trio.current_time()
-        is_waiting = self._peer.stall or self._peer.running.consensus.stalls.is_wait_excused
+        is_waiting = self._peer.stall or final_inspection.is_wait_excused(self._peer)
         if not self._peer.peers() or is_waiting:
             await in_thread(self._discovery.search_again)
 

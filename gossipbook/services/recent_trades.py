@@ -19,6 +19,7 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Segment
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer_view import PeerView
 
@@ -78,7 +79,7 @@ def recall_recent(peer: PeerView, market: str, count: int, final: Recent | None 
     trades that reach up to the retained ones.
     """
     trades = peer.trades(market, count)
-    bounds = [inspection.latest_pruned_trade(peer, market)]
+    bounds = [final_inspection.latest_pruned_trade(peer, market)]
     if len(trades) == count:
         # Late trades follow newer ones in the list, so the first trade's time is not a bound.
         bounds.append(inspection.latest_time_up_to(peer, trades[0]))
@@ -96,11 +97,11 @@ def newest_of(recent: Recent, count: int) -> Recent:
 
 
 async def _search_ledger(peer: Peer, market: str, count: int) -> Recent:
-    (snapshot,) = inspection.ledger_snapshots(peer, market)
+    (snapshot,) = final_inspection.ledger_snapshots(peer, market)
     search = Search(snapshot, count=count)
     with trio.move_on_after(LEDGER_WAIT_S), suppress(PeerClosed):
         while (reference := search.advance()) is not None:
-            if (block := await inspection.load_block(peer, reference)) is None:
+            if (block := await final_inspection.load_block(peer, reference)) is None:
                 break
             search.supply(block)
     first, _, found = search.result

@@ -1,4 +1,4 @@
-"""Simulated NAT traversal: the counterpart of the transport's tunnels and ``peer/final/forwarder.py``.
+"""Simulated NAT traversal: stands in for the transport's tunnels and ``peer/final/forwarder.py``.
 
 A tunnel links two witnesses through a relay peer. It consists of two connections (legs), each with
 its own latency, loss and bandwidth. The relay copies frames between the legs, bypassing its own
@@ -50,7 +50,7 @@ class _Relay:
 
     def __init__(self, peer: SimulatedPeer) -> None:
         self.peer = peer
-        self.junction = Junction[_Leg](peer.running.tunnels, peer.running.config)
+        self.junction = Junction[_Leg](peer._final_view.finality.tunnels, peer.running.config)
         self.by_link: dict[LinkId, _Leg] = {}  # of established tunnels
         self.relayed_bytes = 0
 
@@ -74,12 +74,13 @@ class Relays:
 
     def relayed(self, peer: SimulatedPeer) -> tuple[int, int]:
         """Return the number of tunnels through a peer, and the bytes relayed since its start."""
-        relay = self._relay_of(peer)
-        return relay.junction.tunnel_count, relay.relayed_bytes
+        relay = self._relays.get(peer.index)
+        return (0, 0) if relay is None else (relay.junction.tunnel_count, relay.relayed_bytes)
 
     def carries(self, peer: SimulatedPeer, link: LinkId) -> bool:
         """Return whether this connection of a peer is one half of a tunnel that it forwards."""
-        return link in self._relay_of(peer).by_link
+        relay = self._relays.get(peer.index)
+        return relay is not None and link in relay.by_link
 
     def stop(self, peer: SimulatedPeer, *, orderly: bool) -> None:
         """Close the tunnels through a peer that is stopping. If the peer crashed, the witnesses

@@ -8,6 +8,7 @@ from gossipbook.genesis import HALTED
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import ACCEPT, MAX_BACKDATING_MS, Seal
 from gossipbook.log_ids import numbered
+from gossipbook.protocol.finality import Finality
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.stored import Write
 
@@ -30,23 +31,25 @@ class Waking:
             for entry in write.entries:
                 _, number = numbered(entry.author, entry.seq)
                 self.dates_ms[f"entry {number}"] = hlc_milliseconds(entry.hlc)
-        voting = protocol.consensus.voting
+        if (finality := protocol.finality) is None:
+            return
+        voting = finality.consensus.voting
         for seal in write.seals:
             is_new = seal.number == voting.number and seal.id not in self.older_seals
-            if is_new and not _keeps_time(seal, protocol):
+            if is_new and not _keeps_time(seal, protocol, finality):
                 for vote in write.votes:
                     is_own = (vote.witness, vote.value) == (protocol.own_id, seal.id)
                     if is_own and vote.kind == ACCEPT and voting.leader(vote.view) == vote.witness:
                         self.dates_ms[f"seal {seal.number} in view {vote.view}"] = seal.time_ms
 
 
-def _keeps_time(seal: Seal, protocol: GossipProtocol) -> bool:
+def _keeps_time(seal: Seal, protocol: GossipProtocol, finality: Finality) -> bool:
     """Return whether a seal has a time that a sole witness may give it after an absence: that of
     the previous seal, that which ends the orders of a halt, or any if there is no previous seal.
     """
-    replica = protocol.replica
+    replica = finality.replica
     has_others = len(replica.sealed.members or ()) > 1 or protocol.links or protocol.address_book
-    if not (protocol.sole_witness.is_this_peer and has_others):
+    if not (finality.sole_witness.is_this_peer and has_others):
         return False
     if not replica.sealed.time_ms:
         return True

@@ -335,7 +335,10 @@ def depends_on_time(peer: Peer) -> bool:
     """Return whether a peer cannot sign yet, awaits a checkpoint's certificate, or has a market
     with hours or expiring orders.
     """
-    if not peer.can_submit or peer.running.checkpoints.number < peer.replica.checkpoints[-1].number:
+    if not peer.can_submit:
+        return True
+    finality = peer.running.finality
+    if finality and finality.checkpoints.number < finality.replica.checkpoints[-1].number:
         return True
     markets = [peer.replica.market(market.symbol) for market in peer.genesis.markets]
     return any(market.awaits_expiries for market in markets)

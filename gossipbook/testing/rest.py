@@ -171,9 +171,10 @@ def _ending_rest(method: Callable[..., Any]) -> Callable[..., Any]:
 
 def _lacks_nothing(peer: Peer) -> bool:
     """Return whether a peer can sign, and has all checkpoint certificates and ledger blocks."""
-    protocol = peer.running
+    if (finality := peer.running.finality) is None:
+        return peer.can_submit
     return (
         peer.can_submit
-        and protocol.checkpoints.number >= peer.replica.checkpoints[-1].number
-        and not (protocol.backfill.is_running or protocol.backfill.missing_count)
+        and finality.checkpoints.number >= finality.replica.checkpoints[-1].number
+        and not (finality.backfill.is_running or finality.backfill.missing_count)
     )

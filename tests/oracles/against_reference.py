@@ -54,9 +54,13 @@ def check_markets(peer: PeerView, replay: Replay) -> None:
 
 def _with_unsealed_approvals(peer: PeerView, sealed: list[Listing]) -> list[Listing]:
     """Return the listings that the peer's unsealed approvals make, since it shows those at once."""
+    if peer.running.finality is None:
+        return []
     by_market = {listing.market: listing for listing in sealed}
     listings = []
-    for market in [signed.market for signed in peer.running.own_approvals.unsealed_listings()]:
+    for market in [
+        signed.market for signed in peer.running.finality.own_approvals.unsealed_listings()
+    ]:
         unapproved = Listing(market, (), peer.membership.quorum)
         _, approved_by, missing = by_market.get(market, unapproved)
         if peer.peer_id not in approved_by:

@@ -21,7 +21,9 @@ def check_certificates(cluster: Cluster) -> None:
 def check_checkpoint_certificates(cluster: Cluster, verified: set) -> None:
     """Check the certificates that are not in ``verified``, and add them to it."""
     for peer in cluster.correct_peers:
-        known = peer.running.checkpoints
+        if peer.running.finality is None:
+            continue
+        known = peer.running.finality.checkpoints
         for number, certificate in known.certificates.items():
             if certificate.votes and certificate not in verified:
                 # A certificate can arrive before that of an earlier change of witnesses.

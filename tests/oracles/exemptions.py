@@ -91,7 +91,10 @@ NO_WITNESSES = Exemption(
 BACKFILLING = Exemption(
     "After state sync, the ledger and the fills of missed orders arrive in the background.",
     ("ledger", "own orders"),
-    lambda _, peer: missing_blocks(peer) or peer.running.backfill.is_running,
+    lambda _, peer: (
+        peer.running.finality is not None
+        and (missing_blocks(peer) or peer.running.finality.backfill.is_running)
+    ),
 )
 AWAITING_TOTALS = Exemption(
     "After state sync, positions are unknown until the totals of the pruned trades arrive.",

@@ -27,7 +27,7 @@ class LostSeals:
 
     def __call__(self, cluster: Cluster) -> None:
         if self._witness.alive:
-            proposed = self._witness.running.consensus.voting.seals.values()
+            proposed = self._witness.running.finality.consensus.voting.seals.values()
             latest = [final.seal for final in self._witness.final_seals[-1:]]
             for seal in (*latest, *proposed):
                 if seal.id not in self._signed:

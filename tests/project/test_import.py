@@ -44,6 +44,23 @@ with tempfile.TemporaryDirectory() as folder:
     trio.run(trade, folder)
 """
 
+WITHOUT_WITNESSES = """
+import sys, trio
+import gossipbook as gb
+
+async def trade():
+    async with gb.open_peers(gb.Genesis("imports", [gb.Market("X")]), 2) as peers:
+        for peer, side in zip(peers, ("buy", "sell")):
+            await peer.submit(gb.LimitOrder("X", side, price=1, quantity=2), client_id=1)
+            await peer.receipts(1)
+            await peer.cancel_orders()
+            peer.statistics(), peer.finality, peer.witnesses, peer.stall, peer.listings
+        await gb.wait_until_equal(peers)
+
+trio.run(trade)
+print(*sys.modules)
+"""
+
 THREADS = """
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -89,6 +106,11 @@ def test_running_peer_imports_nothing() -> None:
     in_memory = ["Link", "MemoryNetwork", "MemoryTransport", "open_peers", "sim"]
     in_folder = ["join_market", "open_folder", "start_market"]
     assert output_of(TRADING, *in_memory, *in_folder, "continue_network", "last_word") == set()
+
+
+@pytest.mark.long
+def test_peer_without_witnesses_imports_nothing_that_serves_them() -> None:
+    assert not {"gossipbook.peer.final", "gossipbook.final_view"} & output_of(WITHOUT_WITNESSES)
 
 
 def declared_value(package: str, module: str | None, name: str) -> object:

@@ -55,7 +55,7 @@ def assert_stores_only_certified(cluster: gb.sim.Cluster, witness: int) -> None:
     cluster.submit(0, [limit("buy", 99)] * 120)
     cluster.run_for(4)
     assert max(checkpoint.number for checkpoint in stored.values()) >= first
-    certificates = cluster.peers[witness].running.checkpoints.certificates
+    certificates = cluster.peers[witness].running.finality.checkpoints.certificates
     for checkpoint in stored.values():
         assert checkpoint.vouched.contents_hash == certificates[checkpoint.number].contents_hash
 

@@ -103,7 +103,7 @@ def test_first_approval_after_an_upgrade_is_judged_by_the_current_rules(witnesse
 @pytest.mark.parametrize("liar", range(4))
 def test_leader_cannot_keep_a_network_at_level_1(liar):
     cluster = network(level=1)
-    cluster.peers[liar].running.activation.upgraded = lambda seal, _: seal
+    cluster.peers[liar].running.finality.activation.upgraded = lambda seal, _: seal
     cluster.peers[0].place(limit("buy", 1))
     assert [final.seal.level for final in cluster.peers[0].final_seals] == [1, 2]
 

@@ -169,14 +169,14 @@ def test_slow_servers_do_not_limit_download_speed():
 def test_state_sync_completes_while_other_peers_trade_and_create_checkpoints(peers):
     cluster = with_book(1_024, peers=peers, witnesses=1, every=128)
     server, goals, ticks = cluster.peers[0], set(), iter(range(10_000))
-    first = server.running.checkpoints.number
+    first = server.running.finality.checkpoints.number
     newcomer = join(cluster, gb.Link(latency=(0.15, 0.15), bandwidth=8_000))
     numbers = set()
 
     def trade():
         if next(ticks) % 4 == 0:
             cluster.submit_nowait(0, CHURN * 4)
-        numbers.add(server.running.checkpoints.number)
+        numbers.add(server.running.finality.checkpoints.number)
         if progress := newcomer.sync_progress:
             goals.add(progress.checkpoint)
 
@@ -198,7 +198,7 @@ def test_checkpoint_download_delays_pruning_by_at_most_32_checkpoints():
     server, kept = cluster.peers[0], []
     seal(cluster, CHURN[:16])
     cluster.run_for(0.5)
-    pinned, ((link, _),) = server.running.checkpoints.number, cluster.links_of(1)
+    pinned, ((link, _),) = server.running.finality.checkpoints.number, cluster.links_of(1)
     cluster.peers[1].outgoing = lambda data: data[1] in (8, 9, 19)  # Ping, Pong, GetChunk
     for _ in range(36):
         cluster.send_raw(1, link, encode_message(GetChunk(pinned, 0)))

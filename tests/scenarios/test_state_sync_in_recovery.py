@@ -32,7 +32,7 @@ def test_witness_that_skips_a_change_of_witnesses_finalizes_no_seal_twice(is_kil
     club.partition({cy.index})
     club.restart(bob.index)
     club.restart(ann.index, store="lost", rejoin=True)
-    step_until(club, lambda: ann.running.vote_record.votes_from == changed_at + 2)
+    step_until(club, lambda: ann.running.finality.vote_record.votes_from == changed_at + 2)
 
     club.partition({ann.index})
     club.set_link(gb.Link(latency=(0.02, 0.02), bandwidth=16_000))

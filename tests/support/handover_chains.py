@@ -50,7 +50,7 @@ class Market(gb.sim.Cluster):
             self.restart(index, store="lost")
 
     def checkpoints(self, index):
-        return self.peers[index].running.checkpoints
+        return self.peers[index].running.finality.checkpoints
 
     def handovers(self, index):
         known = self.checkpoints(index)

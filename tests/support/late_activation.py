@@ -66,7 +66,7 @@ class RollingUpgrade(Cluster):
             self._count_recoveries(peer)
 
     def _count_recoveries(self, peer: SimulatedPeer) -> None:
-        replica, totals = peer.replica, peer.running.totals_download
+        replica, totals = peer.replica, peer.running.finality.totals_download
         install_checkpoint, obtain, lacked = replica.install_checkpoint, totals.obtain, set()
 
         def counted_install(checkpoint: Any, **kwargs: Any) -> Any:

@@ -36,8 +36,8 @@ class _Outdated(Activation):
 
 def delay_activation(peer, *, until: Callable[[], bool]) -> None:
     """Keep a running witness from proposing and accepting upgrade seals, as one of release 0.3."""
-    peer.running.activation.__class__ = _Outdated
-    peer.running.activation.is_current = until
+    peer.running.finality.activation.__class__ = _Outdated
+    peer.running.finality.activation.is_current = until
 
 
 def approving_at_level_0():

@@ -13,7 +13,7 @@ HOST, EARLY, LATE, STRANGER = range(4)
 
 
 def votes(club):
-    return club.peers[HOST].running.vote_record.votes_from != NEVER
+    return club.peers[HOST].running.finality.vote_record.votes_from != NEVER
 
 
 def recovering_club(**options):

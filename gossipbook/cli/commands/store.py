@@ -20,6 +20,7 @@ from gossipbook.cli.ledger.block_check import check_blocks
 from gossipbook.cli.prompt.members import answer_members
 from gossipbook.cli.prompt.names import load_names
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.storage.backup import CorruptStore, back_up
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
@@ -53,7 +54,7 @@ def audit(store: str, as_json: bool) -> None:
     problems = [*in_store, *ledger.problems]
     report = {"store": store, "sound": not problems, "problems": problems, **contents_fields(peer)}
     report["begins_with"] = beginning_fields(
-        peer.genesis, inspection.first_checkpoint(peer), on_trust=on_trust
+        peer.genesis, final_inspection.first_checkpoint(peer), on_trust=on_trust
     )
     report["complete"] = is_complete(peer)
     report["unread_entries"] = peer.unread_entries
@@ -162,7 +163,7 @@ def _record(peer: StoredPeer, output: str, progress: Progress) -> None:
         progress, inspection.merged_entries(peer), "writing the tape", inspection.entry_count(peer)
     )
     entries = (entry for entry in merged if entry.id not in held)
-    seals, first = peer.final_seals, inspection.first_checkpoint(peer)
+    seals, first = peer.final_seals, final_inspection.first_checkpoint(peer)
     checkpoint = first if first.number else None
     try:
         remove_drafts(Path(output))  # each kill would leave a tape

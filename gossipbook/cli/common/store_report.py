@@ -11,6 +11,7 @@ from gossipbook.book.snapshot import decode_market
 from gossipbook.cli.common.output import print_lines, table
 from gossipbook.log_ids import key_of_log
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.services.json_fields import pick
 from gossipbook.storage.offline_peer import StoredPeer
@@ -40,7 +41,7 @@ def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
 
 def describe_coverage(peer: StoredPeer, store: str, subject: str) -> list[str]:
     """Describe the earlier history that an audit or a tape omits, and where that history is."""
-    first = inspection.first_checkpoint(peer).number
+    first = final_inspection.first_checkpoint(peer).number
     lines = []
     if inspection.seal_number(peer) < peer.genesis.first_seal:
         lines.append("Incomplete: the store has not yet received the first state of its network.")
@@ -105,7 +106,7 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
         ],
         "held_back": len(inspection.held_back_entries(peer)),
         "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
-        "unsealed": inspection.unsealed_entry_count(peer),
+        "unsealed": final_inspection.unsealed_entry_count(peer),
         "fork_proofs": len(peer.proofs()),
         "frontier_root": inspection.frontier_root(peer).hex(),
         "book_root": peer.root.hex(),

@@ -24,7 +24,7 @@ from gossipbook.ledger.query import Snapshot, describe_gap
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Roots, Span, anchors_within, block_id, decode_block
 from gossipbook.market_data.exact import ZERO, add, multiply
-from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.services.json_fields import Fields, exact
 from gossipbook.storage.offline_peer import StoredLedger
@@ -126,10 +126,10 @@ def check_blocks(ledger: StoredLedger) -> LedgerFindings:
         return LedgerFindings([], [])
     peer = ledger.peer
     markets = []
-    checkpoint, totals = inspection.latest_checkpoint(peer)
+    checkpoint, totals = final_inspection.latest_checkpoint(peer)
     ledger.file.get(bytes(32))  # the first miss makes SQLite check the whole file
     for index, market in enumerate(peer.genesis.markets):
-        findings = MarketFindings(inspection.ledger_snapshots(peer, market.symbol)[0])
+        findings = MarketFindings(final_inspection.ledger_snapshots(peer, market.symbol)[0])
         _walk(findings, ledger)
         if index < len(checkpoint.market_parts):
             _compare(findings, checkpoint, index, _in_decimals(market, totals.markets[index]))

@@ -7,6 +7,7 @@ import trio
 
 import gossipbook as gb
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 
 
 class MissedOrderWatch:
@@ -17,7 +18,7 @@ class MissedOrderWatch:
 
     def __init__(self, peer: gb.Peer) -> None:
         self._peer = peer
-        self._waiting = set(inspection.missed_orders(self._peer))  # from before a restart
+        self._waiting = set(final_inspection.missed_orders(self._peer))  # from before a restart
         self._noted = trio.Event()
 
     def note(self, update: gb.Update) -> None:
@@ -46,4 +47,4 @@ class MissedOrderWatch:
         return [order.order_id for order in by_age]
 
     def _known(self) -> set[gb.OrderId]:
-        return self._waiting - set(inspection.missed_orders(self._peer))
+        return self._waiting - set(final_inspection.missed_orders(self._peer))

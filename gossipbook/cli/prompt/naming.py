@@ -6,6 +6,7 @@ from gossipbook.cli.prompt.members import approve, approve_briefly, as_command
 from gossipbook.cli.prompt.names import assign_name
 from gossipbook.genesis.member_names import normalized_name
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 
 NO_FUNDS_PASS = (
     "the old key was retired already, so no funds pass: the keys are joined only for names and "
@@ -16,7 +17,7 @@ NO_FUNDS_PASS = (
 async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -> Answer:
     """Approve an admission together with a name. If either is refused, neither is signed."""
     naming = gb.Name(change.key, name)
-    inspection.require_can_approve(peer, change, force=force)
+    final_inspection.require_can_approve(peer, change, force=force)
     await approve_briefly(peer, naming)
     lines, fields = await approve(peer, change, force=force)
     if fields["done"] and inspection.common_names(peer).get(change.key) != naming.name:
@@ -33,7 +34,7 @@ async def name_member(peer: gb.Peer, store: str, key: gb.PeerId, name: str) -> A
     obstacle = peer.submit_obstacle
     if not peer.genesis.witnesses:
         obstacle = "each peer keeps its own names"
-    elif not (peer.peer_id in peer.membership.witnesses or inspection.runs_autopilot(peer)):
+    elif not (peer.peer_id in peer.membership.witnesses or final_inspection.runs_autopilot(peer)):
         obstacle = "only witnesses name a member for everybody"
     if obstacle is None:
         try:
@@ -51,7 +52,7 @@ async def approve_replacement(peer: gb.Peer, change: gb.Replace, *, force: bool)
         raise gb.UsageError(
             f"{Names(peer).peer(new)} has this key already: it has replaced {earlier[0].hex()}"
         )
-    is_statement = inspection.is_made(peer, change)
+    is_statement = final_inspection.is_made(peer, change)
     lines, fields = await approve(peer, change, force=force)
     if is_statement:
         return Answer([*lines, Line(NO_FUNDS_PASS, "loud")], {**fields, "passes_funds": False})

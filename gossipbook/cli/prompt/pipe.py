@@ -17,6 +17,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import Answer, print_lines, printable
 from gossipbook.cli.prompt.session import LINE_TOO_LONG, MAX_LINE_BYTES, Session
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services.health import why_behind
 from gossipbook.util.printing import print_to_stderr
 from gossipbook.util.text import new_decoder
@@ -93,7 +94,7 @@ class Pipe:
         """Wait until the peer has caught up. Raises GossipbookError if it gets no link."""
 
         def is_current() -> bool:
-            return peer.caught_up or inspection.seals_without_links(peer)
+            return peer.caught_up or final_inspection.seals_without_links(peer)
 
         def is_current_or_unlinked() -> bool:
             return is_current() or not peer.peers()

@@ -1,1 +1,13 @@
-"""What a running peer does only in a network with witnesses."""
+"""What a running peer does only in a network with witnesses. No other peer imports this package.
+
+Modules, in reading order::
+
+    the way in                  runtime.py, store.py
+    what the calls wait for     conditions.py, held_calls.py
+    approvals and bills         approving.py, billing.py
+    admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
+    the driver's tasks          ledger_io.py, forwarder.py
+    stepping down               stopping.py
+    notifying the program       event_log.py, diagnosis.py, clock_faults.py
+    for cli and services        inspection.py
+"""

@@ -55,8 +55,8 @@ from gossipbook.errors import (
 )
 from gossipbook.genesis import Market
 from gossipbook.identity import short
-from gossipbook.peer.conditions import EXPIRY_S, final_replica
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.final.conditions import EXPIRY_S, final_replica, finality_of
 from gossipbook.peer.waiting import Cause
 from gossipbook.protocol.approvals import (
     NOT_CAUGHT_UP,
@@ -101,23 +101,25 @@ class ApproveCall:
         change: Change,
         encode: Callable[[Change], bytes],
         *,
+        request_lock: trio.StrictFIFOLock,
         wait: bool,
         force: bool,
     ) -> None:
         self._driver = driver
         self._protocol = driver.protocol
-        self._replica = driver.protocol.replica
-        self._freshness = driver.protocol.freshness
-        self._approvals = driver.protocol.own_approvals
+        self._finality = finality_of(driver)
+        self._replica = self._finality.replica
+        self._freshness = self._finality.freshness
+        self._approvals = self._finality.own_approvals
         self._change = change
         self._encode = encode
+        self._request_lock = request_lock
         self._wait = wait
         self._force = force
         self._may_await_late_orders = True
         self._is_answer = requested_at(change) is not None
         self._intent: Intent | None = None
-        may_wait = wait or self._is_answer or self._needs_seconding
-        self._may_await_catch_up = self._replica.has_witnesses and may_wait
+        self._may_await_catch_up = wait or self._is_answer or self._needs_seconding
         self._called_us = driver.begin_call()
         self._logged_reason = ""
         self._next_log_s = trio.current_time() + PATIENCE_S
@@ -134,7 +136,7 @@ class ApproveCall:
             if not waits or plan.goal is None:
                 return
             outcome = await self._await_outcome(plan.goal, was_current=was_current)
-            if outcome is Outcome.NOT_A_WITNESS and self._protocol.autopilot is not None:
+            if outcome is Outcome.NOT_A_WITNESS and self._finality.autopilot is not None:
                 if plan.payload is None:  # it has relied on an earlier approval
                     continue
                 outcome = Outcome.UNDECIDED
@@ -145,25 +147,25 @@ class ApproveCall:
             if not has_missed(self._change, plan.goal, self._replica, called_ms, is_restarted):
                 return
         if note := unknown_key_note(self._change, self._replica):
-            driver.log.surprising_approval(note)
+            driver.log.warn_visibly(note)
         await trio.lowlevel.checkpoint()
 
     # ---------------------------------------------------------------- before signing
 
     @property
     def _needs_seconding(self) -> bool:
-        return self._protocol.autopilot is not None and not self._approvals.is_witness
+        return self._finality.autopilot is not None and not self._approvals.is_witness
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
         """Without a seat, catch up first. A listing also follows the earlier ones, and waits for
         room as at a sole witness.
         """
-        autopilot, change, driver = self._protocol.autopilot, self._change, self._driver
+        autopilot, change, driver = self._finality.autopilot, self._change, self._driver
         if autopilot is None or self._approvals.is_witness:
             yield
             return
-        async with driver.request_lock:
+        async with self._request_lock:
             await self._await_catch_up()
             if isinstance(change, ListMarket) and isinstance(change.market, Market):
                 intents, symbol = autopilot.intents, change.market.symbol
@@ -219,14 +221,15 @@ class ApproveCall:
         those entries, so no seal can put it before them.
         """
         protocol, waits = self._protocol, self._driver.waits
+        late_orders = self._finality.late_orders
 
         def has_entries() -> bool:
             return not protocol.is_linked or self._freshness.has_entries(self._called_us)
 
         def is_complete() -> bool:
-            if halted is not None and has_entries() and not protocol.late_orders.unheard(halted):
+            if halted is not None and has_entries() and not late_orders.unheard(halted):
                 return True
-            is_quiet = protocol.late_orders.has_all_of_links and not protocol.is_dialling
+            is_quiet = late_orders.has_all_of_links and not protocol.is_dialling
             return is_quiet and has_entries()
 
         await waits.at_most(CATCH_UP_S, is_complete)
@@ -282,7 +285,7 @@ class ApproveCall:
 
     async def _sign(self, plan: Plan) -> None:
         for warning in plan.warnings:
-            self._driver.log.surprising_approval(warning)
+            self._driver.log.warn_visibly(warning)
         if plan.payload is None:
             await trio.lowlevel.checkpoint()
         elif self._is_answer and not self._is_current:
@@ -294,7 +297,7 @@ class ApproveCall:
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._driver.closing:
             raise PeerClosed(CLOSED)
-        self._protocol.held_answers.hold(self._change, payload)
+        self._finality.held_answers.hold(self._change, payload)
         self._driver.log.blocked(
             f"the answer to the request to {self._change} is signed only once this peer has caught "
             "up, and if the request is still pending; after a restart, answer it again"
@@ -380,7 +383,7 @@ async def sign_approval(
     driver: Driver, change: object, approval: bytes, goal: Goal | None = None
 ) -> "Intent | None":
     """Sign a user's approval or withdrawal. Return the intent that the autopilot pursues for it."""
-    autopilot = driver.protocol.autopilot
+    autopilot = finality_of(driver).autopilot
     if autopilot is None:
         await driver.submit((), approval)
         return None
@@ -402,9 +405,9 @@ def failure(driver: Driver, change: object, outcome: Outcome) -> GossipbookError
     """Return the error for a change that has not been made."""
     if outcome is not Outcome.IGNORED:
         return GossipbookError(outcome.describe(change))
-    protocol = driver.protocol
-    names = protocol.replica.roster.directory.names(protocol.genesis.names)
-    witnesses = [names.get(key, short(key)) for key in protocol.replica.sealed.membership.witnesses]
+    replica = finality_of(driver).replica
+    names = replica.roster.directory.names(driver.protocol.genesis.names)
+    witnesses = [names.get(key, short(key)) for key in replica.sealed.membership.witnesses]
     return UsageError(
         f"{outcome.describe(change)}. They refuse it, seal too slowly, or run no autopilot; "
         f"ask one of these to approve it: {', '.join(sorted(witnesses))}"

@@ -21,8 +21,9 @@ from gossipbook.ledger.query import Query, Reading, Snapshot
 from gossipbook.log.entry import MAX_SEQ
 from gossipbook.market_data.bills import Bills
 from gossipbook.market_data.positions import Position
-from gossipbook.peer.conditions import why_meeting_is_awaited
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.final.conditions import finality_of, why_meeting_is_awaited
+from gossipbook.peer.final.ledger_io import LedgerIo
 from gossipbook.peer.member_lookup import find_key
 from gossipbook.peer.waiting import Cause
 from gossipbook.peer_view import PeerView
@@ -54,12 +55,14 @@ UNCONFIRMED_COPY = (
 class Billing:
     """The bills of one running peer, and its warnings about incomplete reads."""
 
-    def __init__(self, peer: PeerView, driver: Driver) -> None:
+    def __init__(self, peer: PeerView, driver: Driver, ledger: LedgerIo) -> None:
         self._peer = peer
+        self._ledger = ledger
         self._driver = driver
         self._protocol = driver.protocol
-        self._replica = driver.protocol.replica
-        self._freshness = driver.protocol.freshness
+        self._finality = finality_of(driver)
+        self._replica = self._finality.replica
+        self._freshness = self._finality.freshness
         self._stored_seal = self._replica.sealed.number
         self._unbacked: dict[PeerId, int] = {}  # seal numbers that were announced, and never sent
 
@@ -74,7 +77,6 @@ class Billing:
             raise UsageError(f"invalid end={end!r:.80}: give an integer, {start} (start) or more")
         if not (member is None or isinstance(member, str) or _is_key(member)):
             raise UsageError(f"invalid member={member!r:.80}: give a member's peer_id or name")
-        peer._require_witnesses("bill")
         await trio.lowlevel.checkpoint()
         as_of_us = self._driver.begin_call()
 
@@ -131,7 +133,7 @@ class Billing:
         with trio.move_on_after(PATIENCE_S):
             await self._driver.waits.until(lambda: self._replica.sealed.number >= newest)
             return True
-        trusted = self._protocol.sole_witness.key
+        trusted = self._finality.sole_witness.key
         self._unbacked |= {key: number for key, number in claims.items() if key != trusted}
         drop_oldest(self._unbacked, MAX_CLAIMANTS)
         return False
@@ -141,7 +143,7 @@ class Billing:
         brief outage a peer still counts as caught up, while it fetches them.
         """
         protocol, ours = self._protocol, self._replica.sealed.number
-        if protocol.sole_witness.makes_all_seals and not protocol.own.guard.has_copy_sealed:
+        if self._finality.sole_witness.makes_all_seals and not protocol.own.guard.has_copy_sealed:
             return {}
         return {
             link.peer_id: link.seal_number
@@ -214,7 +216,7 @@ class Billing:
         """Return whether this peer has all orders of its key. Without a link, it trusts an intact
         store, but not the history that it has fetched since: that may end at an earlier close.
         """
-        is_refuted = self._protocol.vote_record.is_store_refuted
+        is_refuted = self._finality.vote_record.is_store_refuted
         if self._protocol.is_linked or (is_refuted and self._freshness.is_recovering_alone):
             return self._freshness.has_entries(as_of_us)
         guard = self._protocol.own.guard
@@ -245,7 +247,7 @@ class Billing:
         """Whether this peer is linked to a witness, or is the only one."""
         witnesses = self._replica.sealed.membership.witnesses
         is_linked = any(link.peer_id in witnesses for link in self._protocol.links)
-        return is_linked or self._protocol.sole_witness.is_this_peer
+        return is_linked or self._finality.sole_witness.is_this_peer
 
     @property
     def _sealed_length(self) -> int:
@@ -308,7 +310,7 @@ class Billing:
             bills.add(trade for _, trade in reading.take())
             if reference is None:
                 return bills.by_member.get(keys[0], Position())
-            reading.supply(await self._driver.ledger.load(reference))
+            reading.supply(await self._ledger.load(reference))
 
     def _snapshot(self, symbol: str) -> Snapshot:
         return self._peer._current_replica(final=True).queries.ledger(symbol)
@@ -317,7 +319,7 @@ class Billing:
 
     def is_up_to_date(self, as_of_us: int) -> bool:
         """Return whether nothing suggests that other peers had later seals at that time."""
-        lacks_witness = self._protocol.sole_witness.needs_our_link and not self._reaches_witness
+        lacks_witness = self._finality.sole_witness.needs_our_link and not self._reaches_witness
         return self._has_seals(as_of_us) and not lacks_witness
 
     def warn_of_old_ledger(self, symbol: str) -> None:

@@ -11,10 +11,11 @@ from contextlib import suppress
 import trio
 
 from gossipbook.errors import ConnectionLost
+from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Input, TunnelRequested
 from gossipbook.identity import short
 from gossipbook.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
-from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.overlay.tunnels import Tunnels
 from gossipbook.transport.interface import Leg, TunnelEndpoint
 
 log = logging.getLogger("gossipbook.links")
@@ -38,8 +39,10 @@ class _ServedLeg(JunctionLeg):
 class Forwarder:
     """The tasks that serve the tunnels through this relay."""
 
-    def __init__(self, protocol: GossipProtocol, give: Callable[[Input], None]) -> None:
-        self.junction = Junction[_ServedLeg](protocol.tunnels, protocol.config)
+    def __init__(
+        self, tunnels: Tunnels, config: GossipConfig, give: Callable[[Input], None]
+    ) -> None:
+        self.junction = Junction[_ServedLeg](tunnels, config)
         self.relayed_bytes = 0
         self._give = give
 

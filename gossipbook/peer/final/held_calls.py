@@ -8,8 +8,8 @@ So ``exposure`` counts a call wherever it waits, and ``cancel_orders`` covers it
 
 - An *early call* waits for a listing, in this module. That may never come, so ``cancel_orders``
   does not wait for it, and warns.
-- A refused call waits to be repeated, in ``submissions.py``. ``cancel_orders`` repeats it at once,
-  and raises its error if that fails.
+- A refused call waits to be repeated, in ``peer/submissions.py``. ``cancel_orders`` repeats it at
+  once, and raises its error if that fails.
 - A queued call waits to be signed and stored, in ``signing/own_log.py``. ``cancel_orders`` waits
   for it, and exempts it from backpressure.
 
@@ -21,8 +21,8 @@ from typing import NamedTuple
 
 from gossipbook.book.commands import Command
 from gossipbook.book.payload import Instruction
-from gossipbook.peer import conditions
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.final import conditions
 
 
 class _EarlyCall(NamedTuple):

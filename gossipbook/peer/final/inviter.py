@@ -19,11 +19,14 @@ from gossipbook.errors import (
     PeerClosed,
     UsageError,
 )
+from gossipbook.framework.interface import LOOPBACK, PUBLIC
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.peer.conditions import until_log_is_sealed
+from gossipbook.needs_witnesses import NEEDS_NO_INVITATION
+from gossipbook.peer.address_advice import is_private
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.final.approving import failure, sign_approval
+from gossipbook.peer.final.conditions import finality_of, until_log_is_sealed
 from gossipbook.peer.final.invitation import (
     ANY_NAME,
     Invitation,
@@ -40,7 +43,7 @@ from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.statements import Kind
-from gossipbook.transport.address import parse
+from gossipbook.transport.address import HostPort, parse, scope_of_host
 from gossipbook.transport.join_frames import (
     PIN_BYTES,
     Refusal,
@@ -73,6 +76,7 @@ class Inviter:
     def __init__(self, peer: PeerView, driver: Driver) -> None:
         self._peer = peer
         self._driver = driver
+        self._finality = finality_of(driver)
         self._table = InvitationTable()
         self._admissions: dict[PeerId, Intent] = {}  # by guest, until it is told the outcome
         self._redeeming = trio.Lock()  # so that two guests cannot take one name
@@ -115,9 +119,18 @@ class Inviter:
         )
         return issued, Invitation(address, self._peer.peer_id[:PIN_BYTES], secret)
 
-    def revoke(self, invitation: Invitation) -> None:
+    def invitation_text(
+        self, lifetime: timedelta, *, uses: int, name: str | None, lost_key: bool
+    ) -> str:
+        """Issue an invitation for a program, and warn if its guests may be unable to dial."""
+        _, invitation = self.invite(lifetime, uses=uses, name=name, lost_key=lost_key)
+        if advice := invitation_advice(self._driver, invitation.address):
+            self._driver.log.warn_visibly(f"the invitation may not work: {advice}")
+        return invitation.text()
+
+    def revoke(self, text: str) -> None:
         """End an invitation. Raises UsageError if it is not one of this inviter's."""
-        if (issued := self._table.get(invitation.secret)) is None:
+        if (issued := self._table.get(Invitation.parse(text).secret)) is None:
             self.require_able()
             raise UsageError(
                 "this peer has not issued that invitation since it started; pass the result of its "
@@ -132,7 +145,7 @@ class Inviter:
             self._table.turn_away(guest)
             await sign_approval(self._driver, guest, withdrawal)
         await until_log_is_sealed(self._driver)  # the other witnesses may have been faster
-        name = peer.replica.roster.claim(Kind.NAME, guest).value.decode()
+        name = self._finality.replica.roster.claim(Kind.NAME, guest).value.decode()
         is_refused = not (self._is_approved(guest) or peer.replica.is_closed(guest))
         if is_refused and name and not name.endswith(short(guest)):
             renaming = Name(guest, with_suffix(name, guest))
@@ -143,14 +156,10 @@ class Inviter:
         """Raise UsageError if this peer cannot invite."""
         membership = self._peer.membership
         if membership.members is None:
-            raise UsageError(
-                "this network is open to every key, so it needs no invitation; give a newcomer the "
-                "network file, which `network FILE` (Genesis.save) writes"
-            )
-        self._peer._require_witnesses("invite")
+            raise UsageError(NEEDS_NO_INVITATION)
         if self._peer.replica.is_closed(self._peer.peer_id):
             raise NotAMember("this peer's key is retired, so it cannot invite; ask a witness")
-        if self._peer.peer_id not in membership.witnesses and not self._peer.running.autopilot:
+        if self._peer.peer_id not in membership.witnesses and not self._finality.autopilot:
             witnesses = ", ".join(sorted(map(self._peer.name_of, membership.witnesses)))
             also = ", or a member that runs the autopilot" if membership.is_majority else ""
             raise UsageError(f"only a witness can invite{also}; ask one of these: {witnesses}")
@@ -200,7 +209,7 @@ class Inviter:
         if (
             old in witnesses
             and peer.peer_id in witnesses
-            and peer.running.consensus.would_stall(change)
+            and self._finality.consensus.would_stall(change)
         ):
             raise UsageError(
                 f"{who} is a witness, and without it too few are linked to finalize a new key; "
@@ -334,11 +343,11 @@ class Inviter:
 
     def _pending_changes(self) -> set[MemberChange]:
         pursued = [payload for payload in self._pursued() if isinstance(payload, MemberChange)]
-        return {*self._peer.running.own_approvals.member_changes(), *pursued}
+        return {*self._finality.own_approvals.member_changes(), *pursued}
 
     def _pursued(self) -> list[Payload]:
         """Return the approvals for which this volunteer is asking the witnesses."""
-        autopilot = self._peer.running.autopilot
+        autopilot = self._finality.autopilot
         return [intent.payload for intent in autopilot.intents.open] if autopilot else []
 
     def _is_taken(self, name: str, guest: PeerId | None) -> bool:
@@ -349,11 +358,24 @@ class Inviter:
             change = proposal.change
             if isinstance(change, Admit) and (proposed := name_to_admit(peer, change.key)):
                 names.append((change.key, proposed))
-        uncounted = peer.running.own_approvals.unsealed() + self._pursued()
+        uncounted = self._finality.own_approvals.unsealed() + self._pursued()
         for kind, key, claim in statements_among(uncounted):
             if kind.held is Kind.NAME:
                 names.append((key, claim.value.decode()))
         return any(key != guest and name_key(known) == name_key(name) for key, known in names)
+
+
+def invitation_advice(driver: Driver, address: HostPort) -> str | None:
+    """Return a warning if an invitation has a private address, although all links to other
+    machines cross the Internet. Its guest is then probably elsewhere too.
+    """
+    scopes = {link.scope for link in driver.protocol.links} - {LOOPBACK}
+    if scopes != {PUBLIC} or not is_private(scope_of_host(address.host)):
+        return None
+    return (
+        f"{address.host} is a private address, which only guests on this network can dial; for "
+        "others, ask a member with an open port to invite, or open one and use --advertise"
+    )
 
 
 def _check_guest(name: object, *, uses: int, lost_key: object) -> None:

@@ -13,7 +13,7 @@ import gossipbook as gb
 from gossipbook.ledger.newest import Search
 from gossipbook.ledger.query import Reading
 from gossipbook.ledger.tree import Reference
-from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.util.limits import drop_oldest
 
 RECHECK_S = 60.0
@@ -60,9 +60,9 @@ class Blocks:
 
     async def _load(self, reference: Reference) -> bytes | None:
         peer, linked = self._peer, frozenset(self._peer.peers())
-        data = await inspection.load_block(peer, reference)
+        data = await final_inspection.load_block(peer, reference)
         self._gone.pop(reference.id, None)
-        if data is None and inspection.is_block_gone(peer, reference):
+        if data is None and final_inspection.is_block_gone(peer, reference):
             self._gone[reference.id] = _Gone(linked, trio.current_time() + RECHECK_S)
             drop_oldest(self._gone, MAX_GONE)
         return data

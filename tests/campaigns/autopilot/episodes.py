@@ -70,7 +70,7 @@ async def lost_store(story):
     club.share_addresses()
 
     def has_recovered():
-        has_lost_votes = victim.peer.running.vote_record.has_lost_votes
+        has_lost_votes = victim.peer.running.finality.vote_record.has_lost_votes
         return victim.peer.caught_up and not (has_lost_votes and victim in club.witnesses())
 
     await until(has_recovered, "a member recovers from a lost store", poll_s=0.5)

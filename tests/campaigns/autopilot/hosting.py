@@ -184,7 +184,7 @@ class Hosting:
 def _is_outage(error, peer):
     """A witness without a linked quorum refuses a change of the members, unless it is forced."""
     if "finality would stall" in str(error):
-        return not peer.running.autopilot._has_linked_quorum
+        return not peer.running.finality.autopilot._has_linked_quorum
     return isinstance(error, gb.RETRYABLE_ERRORS)
 
 

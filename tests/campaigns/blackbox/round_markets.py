@@ -216,7 +216,7 @@ class _MishapPlayer(Player):
     async def _kill_host(self):
         """Kill her while she signs a listing, or a moment later."""
         host, count = self._host, len(self._host.genesis.markets)
-        approvals = host.running.own_approvals
+        approvals = host.running.finality.own_approvals
 
         def is_listing():
             return approvals.unsealed_listings() or len(host.genesis.markets) > count

@@ -38,7 +38,9 @@ def checking_wakings(schedule: testing.Schedule, tap: Tap, counts: Counter[str])
         wake(host)
         if was_asleep:
             at_ms = round((VIRTUAL_EPOCH_S + trio.current_time()) * 1_000)
-            seals = frozenset({*tap.seals, *proposed, *driver.protocol.consensus.voting.seals})
+            finality = driver.protocol.finality
+            voted_on = () if finality is None else finality.consensus.voting.seals
+            seals = frozenset({*tap.seals, *proposed, *voted_on})
             waking = Waking(at_ms, driver.now().wall_us - before_us, seals)
             if waking.slept_us >= NOTICED_US and driver.protocol.is_linked:
                 is_stale = host.peer.caught_up

@@ -321,8 +321,8 @@ class Usurp(Brief):
             return UpgradeSeal.of(seal, cluster.genesis.network_id, *NO_TOTALS, self.level)
 
         for liar in cluster.liars:
-            liar.running.activation.upgraded = upgraded
-            liar.running.activation.accepts = lambda *_: True
+            liar.running.finality.activation.upgraded = upgraded
+            liar.running.finality.activation.accepts = lambda *_: True
         return 0
 
 

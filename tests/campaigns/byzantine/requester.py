@@ -69,7 +69,7 @@ class Run:
         self._read_lengths = {}
 
     async def play(self, acts):
-        self.liar.running.autopilot.step_down()
+        self.liar.running.finality.autopilot.step_down()
         await self.host.place(ORDER)  # the first seal activates the level
         await trio.sleep(10)
         self._read_lengths = {peer: peer.replica.head(peer.peer_id).length for peer in self._signed}
@@ -132,7 +132,9 @@ class Run:
                 self._read_log(peer)
                 state = set(peer.membership.witnesses), peer.replica.table.level
                 require(state == (seats, level), NO_SEATS, f"{state}")
-                waiting = peer.running.autopilot.requests._waiting.get(self.liar.peer_id, ())
+                waiting = peer.running.finality.autopilot.requests._waiting.get(
+                    self.liar.peer_id, ()
+                )
                 require(len(waiting) <= MAX_WAITING, "memory is bounded", f"{len(waiting)} wait")
             await trio.sleep(0.1)
 

@@ -277,7 +277,10 @@ class Process:
         to resume voting.
         """
         obstacles = [
-            row for peer in others for row in peer.running.consensus.eligibility.obstacles()
+            row
+            for peer in others
+            if peer.running.finality
+            for row in peer.running.finality.consensus.eligibility.obstacles()
         ]
         if any(row.fact in (Fact.NO_WITNESS, Fact.LOST_VOTES) for row in obstacles):
             return

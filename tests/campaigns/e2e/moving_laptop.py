@@ -10,7 +10,7 @@ import trio
 import gossipbook as gb
 from gossipbook import aio
 from gossipbook.folder import route_transport
-from gossipbook.peer import driver
+from gossipbook.peer.final import stopping
 from gossipbook.services import lan
 from gossipbook.transport.address import parse
 
@@ -104,7 +104,7 @@ if __name__ == "__main__":
     ip("link set air addrgenmode none", "link set air up", "link set wlan0 up")
     trio.run(dial_states_the_new_address_at_once)
     route_transport.CHECK_S = lan.CHECK_S = 0.02
-    driver.HANDOVER_S = 0.1  # nobody takes the seat when the founder stops
+    stopping.HANDOVER_S = 0.1  # nobody takes the seat when the founder stops
     trio.run(guest_follows_and_founder_keeps_its_choice)
     asyncio.run(member_wakes_without_an_address())
     trio.run(discovery_follows_a_selected_interface)

@@ -209,7 +209,7 @@ class Users:
         """Return whether all members are back, and none can complete the certified seal for which
         the sole witness waits.
         """
-        decided = process.peer.running.consensus.voting.decided()
+        decided = process.peer.running.finality.consensus.voting.decided()
         if self._market.absent or not process.is_sole_witness or decided is None:
             return False
         seal_id, _ = decided
@@ -226,7 +226,7 @@ class Users:
     def _awaits_only_leavers(self, process):
         """Return whether all the members that a process awaits have left for good."""
         market = self._market
-        awaited = process.peer.running.recovery_wait.roll_call.missing
+        awaited = process.peer.running.finality.recovery_wait.roll_call.missing
         keys = {other.peer.peer_id for other in self._members}
         return bool(awaited) and not market.absent and awaited.isdisjoint(keys)
 

@@ -317,10 +317,13 @@ class Side(PeerView):
     # ---------------------------------------------------------------- inputs
 
     def give(self, event: interface.Input) -> None:
-        signed = set(self.protocol.consensus.voting.signed)
-        certified = max(self.protocol.checkpoints.certificates)
-        self._carry_out(self.protocol.handle(event, self.now()))
-        check_new_votes(self.protocol, signed, certified=certified)
+        if (finality := self.protocol.finality) is None:
+            self._carry_out(self.protocol.handle(event, self.now()))
+        else:
+            signed = set(finality.consensus.voting.signed)
+            certified = max(finality.checkpoints.certificates)
+            self._carry_out(self.protocol.handle(event, self.now()))
+            check_new_votes(self.protocol, signed, certified=certified)
         check_state(self.protocol, bootstrap=len(self.contacts))
 
     def apply_pending(self) -> None:

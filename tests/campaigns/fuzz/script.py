@@ -591,7 +591,11 @@ class Script:
         then, the sides must agree on everything that is left.
         """
         a, b = sides = self.harness.sides.values()
-        waiting = [side for side in sides if side.protocol._state_sync.knows_later_checkpoint]
+        if a.protocol.finality is None:
+            return
+        waiting = [
+            side for side in sides if side.protocol.finality.state_sync.knows_later_checkpoint
+        ]
         if waiting and a.replica.sealed.id == b.replica.sealed.id and self._have_equal_logs():
             self._check_replicas()
             for side in waiting:

@@ -39,7 +39,7 @@ def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
         run = play_and_check(with_pauses(schedule), GENESIS, cluster_seed, witnesses=4)
         effects.update(count_fault_effects(run))
         peers = run.cluster.correct_peers
-        effects["checkpoints"] += len(peers[0].running.checkpoints.certificates) - 1
+        effects["checkpoints"] += len(peers[0].running.finality.checkpoints.certificates) - 1
         effects["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)
 
     play_drawn(play, draws=2_000 + shard, count=SCHEDULES_PER_SHARD, min_peers=4)

@@ -133,7 +133,7 @@ class Run:
 
     def check(self) -> None:
         cluster, network, witness = self.cluster, self.network, self.witness
-        assert cluster.peers[witness].running.sole_witness.is_this_peer
+        assert cluster.peers[witness].running.finality.sole_witness.is_this_peer
         time_s, near = self.error_s(witness), network.neighbours(witness)
         clocks_s = [self.machine_s(index) for index in (witness, *near)]
         assert min(clocks_s) - MEASURING_S <= time_s <= max(clocks_s) + MEASURING_S, "no drift"

@@ -278,7 +278,7 @@ class LedgerScenario(ChangingScenario):
         sealed = max(peer.replica.sealed.number for peer in self._up())
 
         def is_repaired() -> bool:
-            if all(peer.running.checkpoints.number > sealed for peer in corrupted_peers):
+            if all(peer.running.finality.checkpoints.number > sealed for peer in corrupted_peers):
                 return True
             self._trade_burst()
             return False

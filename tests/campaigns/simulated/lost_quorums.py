@@ -77,7 +77,7 @@ def play(story: Story) -> None:
 
     assert club.seconds_until(have_all_seals, at_most=120) is not None, story
     for index in founders:
-        votes_from = club.peers[index].running.vote_record.votes_from
+        votes_from = club.peers[index].running.finality.vote_record.votes_from
         assert votes_from > final, f"peer {index} takes its votes for complete in {story}"
     club.heal()
     club.set_link(NEAR)

@@ -31,20 +31,20 @@ def play(seed: int, *, witnesses: int, quorum: str, changes: int, is_killed: boo
     """
     club = club_before_state_sync(seed, witnesses=witnesses, quorum=quorum, changes=changes)
     store = club.peers[0].store
-    bound = club.peers[0].running.vote_record.votes_from
+    bound = club.peers[0].running.finality.vote_record.votes_from
     club.heal()
     step_until(club, lambda: store.checkpoint is not None and store.checkpoint.number > bound)
     after_checkpoint = store.checkpoint.number + 2
     if is_marked_lost(store.votes_from):
         # It was cut off before its log was confirmed, so only the process has a bound. That may
         # already come from new reports.
-        assert club.peers[0].running.vote_record.votes_from >= after_checkpoint
+        assert club.peers[0].running.finality.vote_record.votes_from >= after_checkpoint
     else:
         assert without_mark(store.votes_from) == (NEVER if changes == 1 else after_checkpoint)
     if is_killed:
         club.crash(0)
         club.restart(0)
-    step_until(club, lambda: not club.peers[0].running.vote_record.has_lost_votes)
+    step_until(club, lambda: not club.peers[0].running.finality.vote_record.has_lost_votes)
     club.crash(2)
     club.peers[1].place(trade_at(5), deadline=20)
     club.restart(2)
@@ -64,10 +64,10 @@ def club_before_state_sync(seed: int, *, witnesses: int, quorum: str, changes: i
     others[0].place(trade_at(10))
     club.run_for(1)
     club.lose_store(lost.index)
-    step_until(club, lambda: lost.running.vote_record.votes_from < NEVER)
+    step_until(club, lambda: lost.running.finality.vote_record.votes_from < NEVER)
     club.partition({lost.index})
     club.run_for(5)
-    bound = lost.running.vote_record.votes_from
+    bound = lost.running.finality.vote_record.votes_from
     while any(peer.replica.checkpoints[0].number <= bound for peer in others):
         others[0].place(trade_at(10) * 16)
     standby = others[-1].peer_id

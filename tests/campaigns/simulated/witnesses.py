@@ -346,7 +346,9 @@ class ChangingScenario(WitnessScenario):
         if self.is_closed:
             self._make_change()
         self._wait(
-            lambda: all(peer.running.checkpoints.unsigned_count == 0 for peer in self._members()),
+            lambda: all(
+                peer.running.finality.checkpoints.unsigned_count == 0 for peer in self._members()
+            ),
             "a checkpoint is not signed",
         )
         members = self._members()
@@ -359,7 +361,7 @@ class ChangingScenario(WitnessScenario):
                 self.cluster.leave(index)
                 self.cluster.restart(index)  # as an operator would, with new bootstrap addresses
         super().end()
-        self.tally["checkpoints"] += len(members[0].running.checkpoints.certificates) - 1
+        self.tally["checkpoints"] += len(members[0].running.finality.checkpoints.certificates) - 1
         self.tally["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in members)
         self.tally["lies"] += sum(getattr(peer.cheat, "lies", 0) for peer in self.cluster.peers)
 

@@ -122,7 +122,7 @@ async def test_volunteers_resume_after_two_handovers(packed: Path, tmp_path: Pat
         async with trio.open_nursery() as nursery:
             cat, dan = await resume("cat"), await resume("dan")
             assert cat.membership.witnesses == (cat.peer_id,)
-            filled, unfilled = cat.running.checkpoints, dan.running.checkpoints
+            filled, unfilled = cat.running.finality.checkpoints, dan.running.finality.checkpoints
             assert filled.has_skipped(1) and filled.open_gap is None and unfilled.open_gap
             await cat.wait_until_caught_up()
             ann, bob = await resume("ann"), await resume("bob")

@@ -46,7 +46,7 @@ async def hand_over(giver, taker, version=gb):
 def is_confirmed(giver):
     """Return whether a former witness knows that a member has the certificate of her handover."""
     has_checkpoint = giver.replica.checkpoints[-1].witnesses == giver.membership.witnesses
-    return has_checkpoint and not giver.running.handover.is_unfinished
+    return has_checkpoint and not giver.running.finality.handover.is_unfinished
 
 
 async def handed_over(*guests, listen=None):

@@ -73,4 +73,4 @@ async def test_sole_witness_with_a_complete_store_takes_no_checkpoint(lost_hando
         gb.open_folder("dan") as dan,
         gb.join_market(dan.invite(), "backup", alone=True) as ann,
     ):
-        assert not ann.running.missing_handovers.has_fallback
+        assert not ann.running.finality.missing_handovers.has_fallback

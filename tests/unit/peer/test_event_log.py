@@ -20,6 +20,7 @@ from gossipbook.identity import short
 from gossipbook.log.entry import signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.peer.event_log import LINES_AT_ONCE, LINES_PER_S, EventLog
+from gossipbook.peer.final.event_log import FinalLog
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 
@@ -61,7 +62,7 @@ def test_unfinished_handover_advises_a_restart_only_with_a_store(
 ) -> None:
     log = EventLog(ALICE)
     log.has_store = has_store
-    log.unfinished_handover()
+    FinalLog(log, ALICE, flood_watch=None).unfinished_handover()
     assert ("the same store" in lines.text) == has_store
 
 

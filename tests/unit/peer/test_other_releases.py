@@ -83,7 +83,7 @@ async def test_wait_names_the_release_of_a_peer_that_only_dials():
 async def test_link_that_ends_for_its_version_confirms_no_handover():
     network = gb.MemoryNetwork()
     async with at_address(network, 1, "alice", alone=True) as alice:
-        with patch.object(alice.running.handover, "on_link_closed") as on_link_closed:
+        with patch.object(alice.running.finality.handover, "on_link_closed") as on_link_closed:
             await send_other_frame(network, 2, dial="alice")
             assert not on_link_closed.called
             async with raw_connection(network, 2, dial="alice"):

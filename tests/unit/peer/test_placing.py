@@ -145,7 +145,7 @@ async def test_hooks_that_follow_seals_run_only_for_a_new_entry_or_seal(monkeypa
     async with linked_peers(1, genesis=SEALED) as (peer,):
         await peer.place(limit())
         calls = []
-        monkeypatch.setattr(peer.running.renewals, "after_step", lambda: calls.append(1))
+        monkeypatch.setattr(peer.running.finality.renewals, "after_step", lambda: calls.append(1))
         await trio.sleep(3)
         await peer.place(limit())
         await trio.sleep(3)
@@ -238,7 +238,7 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
             await peer.place([limit("sell", 90)] * 4)
             await trio.sleep(1)
         assert (await peer.place(orders, client_id=1))[0].fills == first[0].fills
-        monkeypatch.setattr(peer._driver.ledger, "load", load)
+        monkeypatch.setattr(peer._driver.final.ledger, "load", load)
         began_s = trio.current_time()
         with trio.fail_after(timeout_s):
             result, _ = await peer.place(orders, client_id=1)

@@ -26,7 +26,7 @@ from support.virtual_time import real_time
 import gossipbook as gb
 from gossipbook.cli.prompt.commands.invitations import describe_invitation
 from gossipbook.identity import short
-from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 
 lan = pytest.importorskip("gossipbook.services.lan", reason="needs gossipbook[lan]")
 
@@ -363,7 +363,11 @@ async def test_printed_command_has_lan_while_discovery_runs(
     autojump_clock: object, reporters: list[Any], tmp_path: Path
 ) -> None:
     def command() -> str:
-        return describe_invitation(ann, *inspection.invite(ann, timedelta(hours=1))).lines[0].text
+        return (
+            describe_invitation(ann, *final_inspection.invite(ann, timedelta(hours=1)))
+            .lines[0]
+            .text
+        )
 
     async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0") as ann:
         async with lan.announce_and_find(ann, ann.genesis):

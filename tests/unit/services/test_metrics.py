@@ -304,7 +304,7 @@ async def test_peer_with_a_warning_stays_healthy() -> None:
         gb.open_peers(CO_OP, 1, witnesses=1) as (alice,),
         metrics.serve(alice, "127.0.0.1", 0) as address,
     ):
-        alice.running.blocks.is_failing = True
+        alice.running.finality.blocks.is_failing = True
         status, body = await trio.to_thread.run_sync(health, address)
         assert (status, body["healthy"], body["problems"]) == (200, True, {})
         assert "cannot be written" in body["warnings"]["ledger"]

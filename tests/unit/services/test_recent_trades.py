@@ -11,6 +11,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services import recent_trades
 from gossipbook.services.recent_trades import read_recent
 
@@ -73,7 +74,7 @@ async def test_at_most_so_many_trades_are_read_from_the_ledger(monkeypatch) -> N
 @pytest.mark.long
 @pytest.mark.parametrize(("fault", "wait_s"), [("missing", 0), ("late", 2), ("closed", 0)])
 async def test_trades_end_at_a_block_that_is_unavailable(monkeypatch, fault, wait_s) -> None:
-    load_block = inspection.load_block
+    load_block = final_inspection.load_block
 
     async def load(peer, reference):
         if reference.span.end > 1:

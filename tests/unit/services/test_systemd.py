@@ -81,7 +81,7 @@ async def test_warning_shows_in_the_status_and_the_watchdog_is_fed(
     monkeypatch.setattr(systemd, "send", sent.append)
     async with gb.open_peers(GENESIS, 1, witnesses=1) as (peer,), systemd.notify(peer):
         await trio.sleep(1)
-        peer.running.blocks.is_failing = True
+        peer.running.finality.blocks.is_failing = True
         await trio.sleep(systemd.STATUS_INTERVAL_S)
     assert sent[1] == "WATCHDOG=1\nSTATUS=well"
     assert sent[2].startswith("WATCHDOG=1\nSTATUS=well; the ledger cannot be written")

@@ -196,7 +196,7 @@ def cancels(receipts):
 
 
 def fill_to(cluster, pressure):
-    while cluster.peers[1].running.backpressure.pressure < pressure:
+    while cluster.peers[1].running.finality.backpressure.pressure < pressure:
         cluster.submit(1, limit())
 
 

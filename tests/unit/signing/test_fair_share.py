@@ -214,7 +214,7 @@ def test_throttle_is_suspended_and_keeps_no_debt_while_the_author_is_cut_off():
     club.partition({BOT})
     club.flood(7)
     assert club.flood(2) > 2 * GUEST_BYTES_PER_S
-    assert club.bot.running.backpressure._throttle.excess_bytes == 0
+    assert club.bot.running.finality.backpressure._throttle.excess_bytes == 0
 
 
 @pytest.mark.long
@@ -325,7 +325,7 @@ async def test_host_and_throttled_peer_each_log_the_beginning_and_the_end(caplog
     assert warnings.count(f"{event}. Delayed: {guest.peer_id.hex()[:8]}") == 1
     assert caplog.text.count("is no longer throttled") == 1
     assert caplog.text.count(f"{bot.peer_id.hex()[:8]} no longer delay other members") == 1
-    watch = host.running.flood_watch
+    watch = host.running.finality.flood_watch
     for count, end in (0, "short of CPU time"), (3, ": x, x, x"), (4, ": x, x, x and 1 more"):
         watch.delayed = [guest.peer_id] * count
         assert watch.describe(event, lambda _: "x").endswith(end)

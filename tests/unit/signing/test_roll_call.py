@@ -26,7 +26,7 @@ LONG_S = 60
 
 
 def missing(club, index=HOST):
-    keys = club.peers[index].running.recovery_wait.roll_call.missing
+    keys = club.peers[index].running.finality.recovery_wait.roll_call.missing
     return [peer.index for peer in club.peers if peer.peer_id in keys]
 
 

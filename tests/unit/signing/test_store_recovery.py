@@ -241,4 +241,4 @@ async def test_alone_cannot_vouch_for_a_backup_whose_votes_are_not_recovered(tmp
         await trio.sleep(10)
         assert ann.can_submit
     async with shop.open(ANN, store=store, alone=True) as ann:
-        assert ann.running.vote_record.is_recovering
+        assert ann.running.finality.vote_record.is_recovering

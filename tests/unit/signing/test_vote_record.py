@@ -12,13 +12,13 @@ from gossipbook.continuation.last_word import LAST_WORD_SIGNED
     ids=["sole witness", "one of two witnesses", "guest"],
 )
 def test_any_witness_recovers_but_only_a_sole_one_recovers_alone(witnesses, index, expected):
-    record = Club(2, witnesses=witnesses).peers[index].running.vote_record
+    record = Club(2, witnesses=witnesses).peers[index].running.finality.vote_record
     record.distrust_store()
     assert (record.is_recovering, record.is_recovering_alone) == expected
 
 
 def test_first_safe_seal_ends_the_recovery_before_votes_resume():
-    record = Club(2, witnesses=2).peers[0].running.vote_record
+    record = Club(2, witnesses=2).peers[0].running.finality.vote_record
     record.distrust_store()
     assert record.is_store_refuted
     record.vote_from(5)
@@ -26,7 +26,7 @@ def test_first_safe_seal_ends_the_recovery_before_votes_resume():
 
 
 def test_last_word_is_never_taken_back():
-    record = Club(2, witnesses=2).peers[0].running.vote_record
+    record = Club(2, witnesses=2).peers[0].running.finality.vote_record
     record.vote_from(LAST_WORD_SIGNED)
     record.distrust_store()
     record.vote_from(1)

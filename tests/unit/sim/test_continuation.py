@@ -82,7 +82,7 @@ def test_witness_never_votes_again_after_signing_its_last_word() -> None:
         cluster.approve(index, gb.Admit(cluster.peers[5].peer_id))
     cluster.run_for(20)
     assert len(cluster.peers[1].replica.sealed.membership.witnesses) == 6
-    assert cluster.peers[1].running.consensus.eligibility.standing.name == "ABSTAINS"
+    assert cluster.peers[1].running.finality.consensus.eligibility.standing.name == "ABSTAINS"
     assert cluster.peers[1].store.votes_from == LAST_WORD_SIGNED
 
 

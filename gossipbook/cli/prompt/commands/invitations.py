@@ -9,6 +9,7 @@ from gossipbook.cli.common.output import Answer, Line
 from gossipbook.cli.prompt.arguments import Command, convert_duration
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.final.invitation import ANY_NAME, Invitation
 from gossipbook.peer.final.invitation_table import Issued
 from gossipbook.services.json_fields import Fields
@@ -43,15 +44,15 @@ async def invite(session: SessionState, who: str, lifetime: timedelta, lost_key:
     invite eve lost-key     the guest gets eve's name, funds and role
     """
     peer = session.peer
-    inspection.require_can_invite(peer)
+    final_inspection.require_can_invite(peer)
     if who.lower() == "lost-key":
         raise gb.UsageError("write a person's name, as in `invite fay` or `invite eve lost-key`")
     if lost_key or not who.isdecimal():
         return describe_invitation(
-            peer, *inspection.invite(peer, lifetime, name=who, lost_key=lost_key)
+            peer, *final_inspection.invite(peer, lifetime, name=who, lost_key=lost_key)
         )
     uses = int(who[:100])  # `int` has a limit
-    return describe_invitation(peer, *inspection.invite(peer, lifetime, uses=uses))
+    return describe_invitation(peer, *final_inspection.invite(peer, lifetime, uses=uses))
 
 
 @click.command(cls=Command)
@@ -61,9 +62,9 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
 
     Guests that have used it stay members, or stay pending; `remove` ends a membership.
     """
-    still_open = inspection.open_invitations(session.peer)
+    still_open = final_inspection.open_invitations(session.peer)
     if not still_open:  # those of a former witness would work again after a promotion
-        inspection.require_can_invite(session.peer)
+        final_inspection.require_can_invite(session.peer)
     if which is None:
         lines = [Line(summarize(issued)) for issued in still_open]
         fields = {"invitations": [*map(invitation_fields, still_open)]}
@@ -73,7 +74,7 @@ async def revoke(session: SessionState, which: str | None) -> Answer:
     ]
     if not chosen and which.lower() != "all":
         raise gb.UsageError(f"no invitation {which[:20]!r} is open; `revoke` lists the open ones")
-    inspection.revoke(session.peer, set(chosen))
+    final_inspection.revoke(session.peer, set(chosen))
     text = f"revoked {len(chosen)} {plural('invitation', len(chosen))}"
     return Answer([Line(text)], {"revoked": chosen})
 
@@ -83,7 +84,7 @@ def describe_invitation(peer: gb.Peer, issued: Issued, invitation: Invitation) -
     advice = f"keep it secret; `revoke {issued.number}` ends it"
     if issued.name is None:
         advice = f"each replaces {ANY_NAME}; {advice}"
-    options = " --autopilot" if inspection.runs_autopilot(peer) else ""
+    options = " --autopilot" if final_inspection.runs_autopilot(peer) else ""
     if inspection.is_discovering(peer):
         options += " --lan"
     lines = [
@@ -94,16 +95,16 @@ def describe_invitation(peer: gb.Peer, issued: Issued, invitation: Invitation) -
     if is_loopback(invitation.address.host):
         text = "only this machine can dial that address; for others, use --listen or --advertise"
         lines.append(Line(f"         {text}", "dim"))
-    if warning := inspection.invitation_advice(peer, invitation):
+    if warning := final_inspection.invitation_advice(peer, invitation):
         lines.append(Line(f"         {warning}", "bad"))
-    if inspection.runs_autopilot(peer):
+    if final_inspection.runs_autopilot(peer):
         lines.append(Line(f"         {WHO_VOLUNTEERS}", "dim"))
     return Answer(lines, {"invitation": invitation.text(), **invitation_fields(issued)})
 
 
 def warn_of_open_invitations(peer: gb.Peer) -> list[Line]:
     """Return the invitations with which a removed member could return, if there are any."""
-    lines = [Line(summarize(issued), "dim") for issued in inspection.open_invitations(peer)]
+    lines = [Line(summarize(issued), "dim") for issued in final_inspection.open_invitations(peer)]
     text = "whoever has an open invitation can join again, with new funds; `revoke all` ends these:"
     return [Line(text, "bad"), *lines] if lines else []
 

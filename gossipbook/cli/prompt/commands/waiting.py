@@ -22,6 +22,7 @@ from gossipbook.cli.prompt.arguments import (
 )
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services.health import why_behind
 
 STATES = ("caught-up", "equal")
@@ -79,10 +80,10 @@ async def wait_at_most(peer: gb.Peer, limit_s: float, condition: Callable[[], bo
     """Return whether the condition holds in time. The time starts anew after a recovery wait."""
     until = partial(inspection.wait_until, peer, is_call=True)
     with trio.move_on_after(limit_s) as timeout:
-        await until(lambda: condition() or inspection.recovery_wait(peer))
-        if inspection.recovery_wait(peer):
+        await until(lambda: condition() or final_inspection.recovery_wait(peer))
+        if final_inspection.recovery_wait(peer):
             timeout.deadline = inf
-            await until(lambda: condition() or not inspection.recovery_wait(peer))
+            await until(lambda: condition() or not final_inspection.recovery_wait(peer))
             timeout.deadline = trio.current_time() + limit_s
             await until(condition)
     return not timeout.cancelled_caught

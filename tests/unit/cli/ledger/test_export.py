@@ -401,7 +401,7 @@ def test_stall_of_a_running_peer_is_in_its_snapshot():
 @needs_sockets
 @real_time
 async def test_peer_that_is_behind_is_reported(store, monkeypatch):
-    monkeypatch.setattr("gossipbook.peer.inspection.is_up_to_date", lambda _: False)
+    monkeypatch.setattr("gossipbook.peer.final.inspection.is_up_to_date", lambda _: False)
     assert "warning: the peer has not caught up" in (await export_while_running(store)).stderr
 
 

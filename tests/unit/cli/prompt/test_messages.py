@@ -69,7 +69,7 @@ def test_backquoted_advice_begins_with_a_command_or_option_of_the_prompt() -> No
 async def test_error_gives_no_advice_that_only_python_can_follow(
     has_witnesses: bool, lines: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossipbook.peer.conditions.SEALED_WITHIN_S", 0)
+    monkeypatch.setattr("gossipbook.peer.final.conditions.SEALED_WITHIN_S", 0)
     async with desk(ALICE, GENESIS if has_witnesses else GENESIS.changed(witnesses=[])) as alice:
         for line in lines[:-1]:
             await alice.do(line)

@@ -1,0 +1,169 @@
+"""The lines that a peer logs to ``gossipbook.peer`` about witnesses, beside its ``EventLog``::
+
+    state sync, a change of the members or the markets          INFO
+    a change awaits this witness's approval                     INFO
+    finality has stalled                                        WARNING
+    a listing of this witness was overruled                     WARNING
+    a recovering sole witness waits for members                 WARNING
+    a closing witness waits for its handover                    WARNING
+    a member floods the market, this peer is throttled          WARNING
+
+These are printed even if logging is not configured: that a sole witness has not recovered, and that
+the market still needs something of a closing peer.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import asdict
+
+from gossipbook.framework.events import (
+    ApprovalRequested,
+    FellBehind,
+    FinalityResumed,
+    FinalityStalled,
+    FloodDetected,
+    ListingOverruled,
+    MembersChanged,
+    NetworkContinued,
+    PeerEvent,
+    SyncProgress,
+)
+from gossipbook.identity import PeerId, short
+from gossipbook.peer.event_log import IS_EVENT, EventLog
+from gossipbook.signing.fair_share import FloodWatch
+from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
+from gossipbook.signing.throttle import THROTTLED
+from gossipbook.util.lasting_problems import Problem
+
+_peer = logging.getLogger("gossipbook.peer")
+
+
+class FinalLog:
+    """The logger of one peer's events of finality."""
+
+    def __init__(self, log: EventLog, own_id: PeerId, flood_watch: FloodWatch) -> None:
+        self._log = log
+        self._own = short(own_id)
+        self._flood_watch = flood_watch
+
+    def event(self, event: PeerEvent, now_s: float) -> bool:
+        """Log an event if it concerns finality, and return whether it does."""
+        match event:
+            case FellBehind() if event.reason == AWAITS_MEMBERS:
+                self._log.warn_visibly(str(event), reason=event.reason, **{IS_EVENT: True})
+            case FinalityResumed():
+                self._log.peer_line(event, serious=False)
+            case FloodDetected():
+                self._flood(event, now_s)
+            case FinalityStalled(present, needed, witnesses):
+                problems = {
+                    short(witness.peer_id): witness.problem
+                    for witness in witnesses
+                    if witness.problem
+                }
+                self._log.peer_line(
+                    event,
+                    problems=problems,
+                    can_recover=event.can_recover,
+                    present=present,
+                    needed=needed,
+                    cause=event.cause,
+                )
+            case MembersChanged(members, witnesses):
+                count = None if members is None else len(members)
+                self._log.peer_line(event, serious=False, members=count, witnesses=len(witnesses))
+            case NetworkContinued(genesis):
+                self._log.peer_line(event, serious=False, network_id=genesis.network_id.hex())
+            case ApprovalRequested(change, approved_by, missing):
+                keys = [*map(short, approved_by)]
+                self._log.peer_line(
+                    event, serious=False, change=str(change), approved_by=keys, missing=missing
+                )
+            case ListingOverruled(market):
+                self._log.peer_line(event, market=market.symbol, reason=event.reason)
+            case _:
+                return False
+        return True
+
+    def throttled(self, now_s: float, persists: Callable[[], bool]) -> None:
+        problem = Problem(_peer, "this peer is no longer throttled")
+        if self._log.problems.record(problem, now_s, persists=persists):
+            self._log.blocked(THROTTLED)
+
+    def _flood(self, event: FloodDetected, now_s: float) -> None:
+        author, watch = event.peer_id, self._flood_watch
+        problem = Problem(_peer, f"the orders of {short(author)} no longer delay other members")
+        if self._log.problems.record(problem, now_s, persists=lambda: watch.is_reported(author)):
+            self._log.peer_line(
+                event,
+                watch.describe(event, short),
+                peer=short(author),
+                throttled=event.throttled,
+                delayed=[*map(short, watch.delayed)],
+            )
+
+    def syncing(self, progress: SyncProgress) -> None:
+        """Log the progress of a state sync."""
+        _peer.info(str(progress), extra=self._log.fields(**asdict(progress)))
+
+    def awaiting_handover(self, limit_s: float) -> None:
+        _peer.warning(
+            f"{self._own} is giving up its role as a witness, and waits up to {limit_s:.2g} s for "
+            "the handover before it stops",
+            extra=self._log.fields(),
+        )
+
+    def unfinished_handover(self) -> None:
+        remedy = (
+            "Start this peer again with the same store, and let it link to the other witnesses"
+            if self._log.has_store
+            else "This peer has no store from which to finish it; give every witness one (store=)"
+        )
+        self._log.warn_visibly(
+            f"{self._own} is closing before its handover is complete: no member has confirmed it, "
+            f"and without it the peers may never prune their history again. {remedy}"
+        )
+
+    def no_successor(self, *, is_sole: bool) -> None:
+        if is_sole:
+            problem = "no volunteer has taken over, so the market now needs this peer"
+        else:
+            problem = "the other witnesses have not replaced it, so the market may now need it"
+        self._log.warn_visibly(
+            f"{self._own} is closing as a witness: {problem} to make trades final. Keep its key "
+            "and its store, and start it again with the autopilot"
+        )
+
+    def undecided_change(self, change: str) -> None:
+        self._log.warn_visibly(
+            f"{self._own} is closing before its proposal to {change} has taken effect. The "
+            "witnesses may still make it; otherwise, approve it again at any volunteer"
+        )
+
+    def closing_relay(self) -> None:
+        self._log.warn_visibly(
+            f"{self._own} is closing, and has relayed between witnesses that cannot dial each "
+            "other. Unless another running member has an open port, the market now needs this peer"
+        )
+
+    def unfinished_recovery(self) -> None:
+        self._log.warn_visibly(
+            f"{self._own} is closing before its recovery as the sole witness is complete, so its "
+            "next start may need a member online before it can trade. Let that run until it has "
+            "caught up: await peer.wait_until_caught_up() without a timeout (`wait caught-up`), "
+            "and omit alone (--alone). Without a folder, pass rejoin (--rejoin)"
+        )
+
+    def autopilot_omitted(self) -> None:
+        self._log.warn_visibly(
+            f"{self._own} is the sole witness of a market that uses the autopilot, but runs "
+            "without it: it promotes nobody, and nobody takes over when it stops. Unless that is "
+            "intended, restart it with --autopilot (autopilot=True)"
+        )
+
+    def trust_unchecked(self, checkpoint: str) -> None:
+        _peer.warning(
+            f"the trusted checkpoint {checkpoint} was not checked: the store is past it, and has "
+            "no record of it. Give a recent one, from `status` at a peer that you trust",
+            extra=self._log.fields(checkpoint=checkpoint),
+        )

@@ -1,0 +1,226 @@
+"""``FinalRuntime``: all that a running peer does for finality, and the way in from ``peer/``.
+
+``open_peer`` builds it if the network has witnesses. The driver passes it the outputs that concern
+the ledger, and ``Peer`` passes it the calls that need witnesses, and documents them.
+"""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+
+import trio
+
+from gossipbook.book.commands import OrderId
+from gossipbook.errors import (
+    PeerClosed,
+)
+from gossipbook.final_view import FinalView, with_found_fills
+from gossipbook.framework import interface
+from gossipbook.identity import PeerId
+from gossipbook.ledger.order_fills import SEARCH_LIMIT_S, FillSearch
+from gossipbook.ledger.query import LedgerPage, Query
+from gossipbook.peer.final import conditions
+from gossipbook.peer.final.approving import ApproveCall, sign_approval
+from gossipbook.peer.final.billing import Billing
+from gossipbook.peer.final.diagnosis import AutopilotNotice, Diagnosis
+from gossipbook.peer.final.event_log import FinalLog
+from gossipbook.peer.final.forwarder import Forwarder
+from gossipbook.peer.final.held_calls import HeldCalls
+from gossipbook.peer.final.inviter import Inviter
+from gossipbook.peer.final.ledger_io import LedgerIo
+from gossipbook.peer.final.stopping import Stop
+from gossipbook.peer.final.store import FinalStore
+from gossipbook.peer.peer import Peer
+from gossipbook.peer_view import checked_cursor
+from gossipbook.protocol.approvals import encode_approval
+from gossipbook.receipts import OrderResult, Receipt
+from gossipbook.replica.approval_payload import Withdrawal
+from gossipbook.replica.listing import ListMarket
+from gossipbook.replica.member_changes import MemberChange
+from gossipbook.replica.names.roster import Name
+from gossipbook.signing.backpressure import Pressure
+from gossipbook.signing.throttle import THROTTLED
+
+PROGRESS_S = 10.0
+"""The interval between log lines about the progress of a state sync."""
+
+
+class FinalRuntime:
+    """The witnesses' half of one running peer."""
+
+    def __init__(self, peer: Peer, store: FinalStore) -> None:
+        self._peer = peer
+        self._driver = driver = peer._driver
+        self._finality = finality = conditions.finality_of(driver)
+        self._store = store
+        protocol = driver.protocol
+        if finality.autopilot is not None:
+            finality.autopilot.requests.check = partial(encode_approval, protocol, force=False)
+        self.replica = finality.replica
+        self.view = FinalView(peer)
+        self.log = FinalLog(driver.log, protocol.own_id, finality.flood_watch)
+        self.ledger = LedgerIo(store.ledger, driver.give, driver.log.problems)
+        self.forwarder = Forwarder(finality.tunnels, protocol.config, driver.give)
+        self.stop = Stop(driver, self.log, self.forwarder)
+        self.inviter = Inviter(peer, driver)
+        self.billing = Billing(peer, driver, self.ledger)
+        self.held_calls = HeldCalls(driver)
+        self.diagnosis = Diagnosis(peer)
+        self._request_lock = trio.StrictFIFOLock()
+        """Keeps the approvals of a volunteer without a seat in the order of their calls."""
+        self._progress_s = 0.0  # when to log the progress of a state sync
+
+    # ---------------------------------------------------------------- for the opening and driver
+
+    def warn_if_unchecked(self, trusted_checkpoint: str) -> None:
+        if self._finality.is_trust_unchecked:
+            self.log.trust_unchecked(trusted_checkpoint)
+
+    def begin_notices(self, *, is_real: bool, has_folder: bool) -> None:
+        """Have the driver give the notices about finality after each timer."""
+        self._driver.after_timer.append(self._review)
+        if is_real:
+            notice = AutopilotNotice(self._peer, self.log, has_folder=has_folder)
+            self._driver.after_timer.append(notice.review)
+
+    def _review(self) -> None:
+        progress, now_s = self._finality.sync_progress, self._driver.protocol.now_us / 1e6
+        if progress is None:
+            self._progress_s = now_s + PROGRESS_S
+        elif now_s >= self._progress_s:
+            self._progress_s = now_s + PROGRESS_S
+            self.log.syncing(progress)
+        if self._store.has_unreported_losses and self.replica.has_begun:
+            self._store.report_losses(self.replica.checkpoints[0])
+
+    def execute(self, output: interface.Output, nursery: trio.Nursery) -> bool:
+        """Execute an output if it concerns finality, and return whether it does."""
+        match output:
+            case interface.ReadBlock():
+                nursery.start_soon(self.ledger.read, output)
+            case interface.WriteBlocks():
+                nursery.start_soon(self.ledger.write, output)
+            case interface.BlockLoaded():
+                self.ledger.on_loaded(output)
+            case interface.Warn(text) if text == THROTTLED:
+                self.log.throttled(trio.current_time(), self._finality.backpressure.is_throttled)
+            case _:
+                return False
+        return True
+
+    # ---------------------------------------------------------------- final results
+
+    async def results_of(self, receipts: Sequence[Receipt]) -> list[OrderResult]:
+        """Wait until the orders of one entry are final, and return their results."""
+        await self.until_final(receipts)
+        results = self.view.results_of(receipts)
+        if searches := self.view.fill_searches(results):
+            await self._search_ledger(searches)
+            results = [with_found_fills(result, searches) for result in results]
+        return results
+
+    async def until_final(self, receipts: Sequence[Receipt]) -> None:
+        """Wait until the commands of one entry are final, and their results can be read."""
+        driver, replica = self._driver, self.replica
+        if self._peer._is_sealed(receipts[0]):
+            await trio.lowlevel.checkpoint()
+        else:
+            await conditions.until_sealed(driver, receipts[0])
+            if not self._peer._is_sealed(receipts[0]):
+                raise conditions.unsealed_error(driver, receipts[0])
+        if replica.pruned_history.missed:
+            await self.until_recovered(receipt.order_id for receipt in receipts)
+        due_us = self.view.replay_due_us(receipts)
+        if due_us and driver.deadline_s(due_us) > trio.current_time():
+            await trio.sleep_until(driver.deadline_s(due_us))
+            if replica.pruned_history.missed:  # a state sync may have intervened
+                await self.until_recovered(receipt.order_id for receipt in receipts)
+        if driver.closed:  # nothing else would finish the replay
+            replica.apply_pending(now_us=0, local_ms=driver.protocol.local_ms, at_once=True)
+
+    async def until_recovered(self, order_ids: Iterable[OrderId]) -> None:
+        """Wait while a ledger backfill may still recover the outcome of one of these orders, which
+        closed while this peer was offline.
+        """
+        backfill, wanted = self._finality.backfill, list(order_ids)
+        await self._driver.waits.until(lambda: not backfill.may_recover(wanted))
+
+    async def until_position(self, market: str, position: int, *, with_totals: bool) -> None:
+        await conditions.until_position(self._driver, market, position, with_totals=with_totals)
+
+    async def until_closed(self, market: str) -> None:
+        await trio.lowlevel.checkpoint()
+        await conditions.until_closed(self._driver, market, self._peer.name_of)
+
+    # ---------------------------------------------------------------- the ledger
+
+    async def read_ledger(
+        self,
+        market: str,
+        start: int | None,
+        *,
+        limit: int | None,
+        author: PeerId | None,
+        member: PeerId | None,
+        after: datetime | None,
+        before: datetime | None,
+        since: int | str | None,
+    ) -> LedgerPage:
+        query = Query(start=start, limit=limit, after=after, before=before)
+        await trio.lowlevel.checkpoint()
+        cursor = None if since is None else checked_cursor(since)
+        reading = self.view.read_ledger(market, cursor, query, author=author, member=member)
+        is_up_to_date = self.billing.is_up_to_date(self._driver.protocol.now_us)
+        while (reference := reading.advance()) is not None:
+            reading.supply(await self.ledger.load(reference))
+        if reading.is_open_ended and not is_up_to_date:
+            self.billing.warn_of_old_ledger(market)
+        return reading.page
+
+    async def _search_ledger(self, searches: Sequence[FillSearch]) -> None:
+        """The orders are final, so this must not use up the caller's timeout."""
+        left_s = trio.current_effective_deadline() - trio.current_time()
+        if left_s <= 0:
+            return
+        with trio.move_on_after(min(SEARCH_LIMIT_S, left_s / 2)), suppress(PeerClosed):
+            for search in searches:
+                while (reference := search.advance()) is not None:
+                    search.supply(await self.ledger.load(reference))
+
+    # ---------------------------------------------------------------- approvals and listings
+
+    async def approve(
+        self, change: MemberChange | Name | ListMarket, *, wait: bool, force: bool
+    ) -> None:
+        encode, lock = partial(self._peer._approval, force=force), self._request_lock
+        call = ApproveCall(self._driver, change, encode, request_lock=lock, wait=wait, force=force)
+        await call.run()
+
+    async def withdraw_approvals(self, subject: PeerId | str) -> None:
+        withdrawal = self._peer._approval(Withdrawal(subject), force=False)
+        if isinstance(subject, str) or self.replica.may_write(subject):
+            await sign_approval(self._driver, subject, withdrawal)
+        else:
+            await self.inviter.turn_away(subject, withdrawal)
+
+    async def until_listed(self, symbol: str) -> None:
+        await conditions.until_listed(self._driver, symbol)
+
+    # ---------------------------------------------------------------- for `cancel_orders`
+
+    @property
+    def is_overdrawn(self) -> bool:
+        return self._finality.backpressure.pressure is Pressure.OVERDRAWN
+
+    async def until_own_listings_are_known(self) -> None:
+        await conditions.until_own_listings_are_known(self._driver)
+
+    def warn_of_early_calls(self, market: str | None) -> None:
+        for symbol in self.held_calls.early_symbols():
+            if market in (None, symbol):
+                self._peer._warn_incomplete(
+                    f"cancel_orders has not covered an order in {symbol}, whose call still waits "
+                    "for a listing. Cancel that call, or repeat cancel_orders once it has returned",
+                    symbol,
+                )
