@@ -4,17 +4,15 @@ Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
     inputs in, outputs out      driver.py, submissions.py
-    the driver's network tasks  dialer.py, connections.py, other_releases.py
+    the driver's network tasks  dialer.py, connections.py
     the driver's disk tasks     writer.py, cache_keeper.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py
-    saying why they wait        wait_notices.py, wait_causes.py
+    saying why they wait        wait_notices.py
     saying why books differ     difference_notices.py, clock_faults.py
     notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
                                 packed_histories.py
-    private addresses           address_advice.py
-    for cli and services        inspection.py, member_lookup.py
-    keys and their stores       key_file.py, reused_keys.py, shared_memory_pens.py
-    stores with a cache         cached_start.py
+    for cli and services        inspection.py
+    keys and their stores       keys.py, shared_memory_pens.py
     only with witnesses         final/
 """

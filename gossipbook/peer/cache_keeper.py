@@ -1,4 +1,5 @@
-"""Keeps a store's cache (``storage/sqlite/cache_file.py``) up to date, in the background.
+"""A store's cache (``storage/sqlite/cache_file.py``): ``open_peer`` loads the store packed, starts
+from the cache, and releases the store's entries. The cache is then updated in the background.
 
 Corrupt memory must not outlive a restart. So a segment that was cut from the live engine is matched
 once more before it is cached, and any doubt about the books discards the cache.
@@ -10,20 +11,32 @@ The check and the encoding run in short steps, with pauses between them. The fil
 in a thread of its own, so no ``submit`` waits for it.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
+from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import trio
 
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PeerId
 from gossipbook.log_ids import LogId
 from gossipbook.peer.driver import Driver
+from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.packed.packer import Packer
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.stored import PagedState, StoredState, restored_for_peer
+from gossipbook.storage.interface import OpenStore, Store, abilities_of
+from gossipbook.storage.memory import MemoryStore
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.threads import in_thread
 
 if TYPE_CHECKING:
-    from gossipbook.storage.sqlite.store import OpenSqliteStore
+    from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
+
 
 T = TypeVar("T")
 
@@ -47,11 +60,58 @@ CLOSING_COMMANDS = 100_000
 """A closing peer checks at most this many commands. With more, it leaves the cache as it is."""
 
 
+def open_for_peer(
+    store: Store, genesis: Genesis, peer_id: PeerId
+) -> AbstractAsyncContextManager[OpenStore]:
+    """Open a store, with its cache if it has one."""
+    if abilities_of(store).has_cache:
+        return cast("SqliteStore", store).open(genesis, peer_id, for_peer=True)
+    return store.open(genesis, peer_id)
+
+
+async def restore_from_cache(
+    genesis: Genesis, stored: StoredState, settings: ReplicaSettings | None, owner: PeerId
+) -> Replica | None:
+    """Restore a store from its cache while the event loop runs; return None for any other. The
+    transport must not be open yet, or it would accept links on which nothing answers.
+
+    A full replay blocks the loop behind an open transport instead. It takes so long that a
+    neighbour whose dials were refused meanwhile would back off, and its ``submit`` could time out.
+    """
+    if not isinstance(stored, PagedState) or stored.summary is None or is_virtual_time():
+        return None
+    replay = partial(restored_for_peer, genesis, stored, settings, owner)
+    return await in_thread(replay, trio.from_thread.check_cancelled, abandon_on_cancel=True)
+
+
+def release_entries(store: Store, opened: OpenStore, *, is_temporary: bool) -> None:
+    """Keep a store from holding the entries that the replica packs, if it need not."""
+    if isinstance(store, MemoryStore) and is_temporary:
+        store._keeps_entries = False
+    elif abilities_of(store).has_cache:
+        opened.stored.entries = []
+        if isinstance(opened.stored, PagedState):
+            opened.stored.release()
+
+
+def cache_keeper(
+    store: Store, opened: OpenStore, driver: Driver, nursery: trio.Nursery
+) -> CacheKeeper | None:
+    """Return the keeper of the cache, if the store has one and the replica packs."""
+    packer = driver.protocol.replica.packer
+    if packer is None or not abilities_of(store).has_cache:
+        return None
+    return CacheKeeper(driver, packer, cast("OpenSqliteStore", opened), nursery)
+
+
+# ---------------------------------------------------------------- keeping the cache up to date
+
+
 class CacheKeeper:
     """The task that writes one peer's cache."""
 
     def __init__(
-        self, driver: Driver, packer: Packer, store: "OpenSqliteStore", nursery: trio.Nursery
+        self, driver: Driver, packer: Packer, store: OpenSqliteStore, nursery: trio.Nursery
     ) -> None:
         assert store.cache is not None, "the store was not opened for a peer"
         self._store = store

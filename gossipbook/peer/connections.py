@@ -12,11 +12,13 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from math import inf
 
 import trio
 
 from gossipbook.errors import ConnectionLost, RemoteError
 from gossipbook.framework import interface
+from gossipbook.framework.events import DialRefused
 from gossipbook.framework.interface import (
     LINK_VERSION,
     OTHER_RELEASE,
@@ -28,9 +30,9 @@ from gossipbook.framework.interface import (
 from gossipbook.identity import PeerId, short
 from gossipbook.overlay.flow_control import slowest_round_trip_us
 from gossipbook.peer.event_log import EventLog
-from gossipbook.peer.other_releases import OtherReleases
 from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Connection
+from gossipbook.util.limits import drop_oldest
 
 log = logging.getLogger("gossipbook.links")
 
@@ -59,6 +61,18 @@ FAREWELL_S = 1.0
 """How long a closing link may keep sending its queued frames. When the peer shuts down, the longest
 round-trip time of its links is added.
 """
+
+
+QUIET_S = 900.0
+"""A place is reported again only after this long an absence, which outlasts any backoff."""
+
+MAX_REPORTS = 8
+"""The budget for any period of ``QUIET_S``."""
+
+MAX_PLACES = 1_024
+
+CURRENT_S = 5.0
+"""How long a refusal holds. A peer that we dial repeats it sooner."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -90,7 +104,7 @@ class Connections:
         protocol: GossipProtocol,
         give: Callable[[interface.Input], None],
         event_log: EventLog,
-        other_releases: OtherReleases,
+        other_releases: "OtherReleases",
     ) -> None:
         self.queue_drops = 0
         """The number of pushed messages that were dropped because a send queue was full."""
@@ -245,3 +259,38 @@ async def _receive(connection: Connection) -> Sequence[bytes]:
     except Exception as error:
         log.exception("the link to %s failed", short(connection.peer_id))
         raise ConnectionLost(f"the transport failed: {error!r}") from error
+
+
+# ---------------------------------------------------------------- peers of other releases
+
+
+class OtherReleases:
+    """Reports the peers that run another release, by place: an address that we have dialled, or a
+    host or key that has dialled.
+
+    A TLS handshake or a guest's first frame shows another link version, and so does any frame on a
+    link. Anybody who can reach our port or gossip an address can claim one. So a report changes
+    nothing but the log, each place is reported once, and all reports share a budget.
+    """
+
+    def __init__(self, emit: Callable[[DialRefused], None]) -> None:
+        self._emit = emit
+        self._seen_s: dict[str, float] = {}
+        self._reported_s = deque([-inf] * MAX_REPORTS, maxlen=MAX_REPORTS)
+
+    def report(self, place: str) -> None:
+        """Emit ``DialRefused``, unless this place or too many others have been reported."""
+        now_s = trio.current_time()
+        if self._seen_s.get(place, -inf) <= now_s - QUIET_S:
+            if self._reported_s[0] > now_s - QUIET_S:
+                return
+            self._reported_s.append(now_s)
+            self._emit(DialRefused(place, OTHER_RELEASE))
+        self._seen_s[place] = now_s
+        drop_oldest(self._seen_s, MAX_PLACES)
+
+    def refusals(self, within_s: float = CURRENT_S) -> list[DialRefused]:
+        """Return the events of the places that have lately been seen."""
+        since_s = trio.current_time() - within_s
+        places = [place for place, seen_s in self._seen_s.items() if seen_s > since_s]
+        return [DialRefused(place, OTHER_RELEASE) for place in places]

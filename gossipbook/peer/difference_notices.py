@@ -29,8 +29,7 @@ from gossipbook.overlay.link import Link
 from gossipbook.overlay.remote_log import RemoteLog
 from gossipbook.peer.clock_faults import clock_fault, own_skew
 from gossipbook.peer.peer import Peer
-from gossipbook.peer.wait_causes import UNDELIVERED
-from gossipbook.peer.wait_notices import MAX_GAP_S, REVIEW_S, WaitNotices
+from gossipbook.peer.wait_notices import MAX_GAP_S, REVIEW_S, UNDELIVERED, WaitNotices
 from gossipbook.peer.waiting import NOTICE_S, Cause
 from gossipbook.peer_status import entries_ahead_and_behind
 

@@ -245,3 +245,8 @@ def is_loopback(host: str) -> bool:
     if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
         return address.ipv4_mapped.is_loopback
     return address.is_loopback
+
+
+def is_private(scope: str) -> bool:
+    """Return whether addresses of this scope work only on their network, and may change."""
+    return scope not in (PUBLIC, LOOPBACK)

@@ -28,7 +28,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.log.clock import hlc_at
-from gossipbook.peer.wait_causes import WaitCauses
+from gossipbook.peer.wait_notices import WaitCauses
 from gossipbook.services import metrics
 from gossipbook.services.web import subjects
 

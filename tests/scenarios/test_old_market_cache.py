@@ -363,7 +363,7 @@ async def test_cached_start_precedes_the_transport_and_can_be_cancelled():
 
     with (
         patch.object(Packer, "_step", cancelling),
-        patch("gossipbook.peer.cached_start.restored_for_peer", restoring),
+        patch("gossipbook.peer.cache_keeper.restored_for_peer", restoring),
         trio.CancelScope() as scope,
     ):
         async with ann(transport=transport):

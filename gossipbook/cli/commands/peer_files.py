@@ -12,7 +12,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.genesis.member_names import normalized_name
-from gossipbook.peer.key_file import creates_key
+from gossipbook.peer.keys import creates_key
 from gossipbook.transport.address import reject_invitation
 
 NO_FILES = (

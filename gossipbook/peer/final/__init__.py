@@ -5,7 +5,7 @@ Modules, in reading order::
     the way in                  runtime.py, store.py
     what the calls wait for     conditions.py, held_calls.py
     approvals and bills         approving.py, billing.py
-    admitting guests            invitation.py, invitation_table.py, inviter.py, pending_guests.py
+    admitting guests            invitation.py, invitation_table.py, inviter.py
     the driver's tasks          ledger_io.py, forwarder.py
     stepping down               stopping.py
     notifying the program       event_log.py, diagnosis.py, clock_faults.py

@@ -24,7 +24,7 @@ from gossipbook.market_data.positions import Position
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.final.conditions import finality_of, why_meeting_is_awaited
 from gossipbook.peer.final.ledger_io import LedgerIo
-from gossipbook.peer.member_lookup import find_key
+from gossipbook.peer.inspection import find_key
 from gossipbook.peer.waiting import Cause
 from gossipbook.peer_view import PeerView
 from gossipbook.protocol.approvals import NOT_CAUGHT_UP

@@ -1,4 +1,4 @@
-"""What the witnesses have to do with a wait or a difference, for ``peer/wait_causes.py`` and
+"""What the witnesses have to do with a wait or a difference, for ``peer/wait_notices.py`` and
 ``peer/difference_notices.py``, and the notices about them that are due without any call.
 """
 
@@ -8,12 +8,12 @@ from gossipbook.consensus.witness_status import ONLINE_US
 from gossipbook.framework.events import until_host_returns
 from gossipbook.genesis import Genesis
 from gossipbook.overlay.status_flags import StatusFlag
-from gossipbook.peer.address_advice import lan_advice
 from gossipbook.peer.final import inspection
 from gossipbook.peer.final.clock_faults import witness_clock_fault
 from gossipbook.peer.final.conditions import finality_of, why_meeting_is_awaited
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.peer.peer import Peer
+from gossipbook.peer.wait_notices import lan_advice
 from gossipbook.peer.waiting import NOTICE_S, Call, Cause, Wait
 
 DIAGNOSIS_S = ONLINE_US / 1e6

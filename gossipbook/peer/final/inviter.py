@@ -23,7 +23,6 @@ from gossipbook.framework.interface import LOOPBACK, PUBLIC
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.needs_witnesses import NEEDS_NO_INVITATION
-from gossipbook.peer.address_advice import is_private
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.final.approving import failure, sign_approval
 from gossipbook.peer.final.conditions import finality_of, until_log_is_sealed
@@ -34,8 +33,7 @@ from gossipbook.peer.final.invitation import (
     lost_key_request,
 )
 from gossipbook.peer.final.invitation_table import InvitationTable, Issued, require_usable
-from gossipbook.peer.final.pending_guests import name_to_admit, pending_guest
-from gossipbook.peer.member_lookup import find_key
+from gossipbook.peer.inspection import find_key
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import Payload
 from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key
@@ -43,7 +41,7 @@ from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
 from gossipbook.replica.statements import Kind
-from gossipbook.transport.address import HostPort, parse, scope_of_host
+from gossipbook.transport.address import HostPort, is_private, parse, scope_of_host
 from gossipbook.transport.join_frames import (
     PIN_BYTES,
     Refusal,
@@ -403,3 +401,29 @@ def _check_limits(uses: object, lifetime: object) -> None:
         )
     if lifetime > MAX_LIFETIME:
         raise UsageError(f"an invitation lasts at most {MAX_LIFETIME.days}d; give less")
+
+
+# ---------------------------------------------------------------- the names of pending guests
+
+
+def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
+    """Return the name that a witness has given or proposed along with a key's admission."""
+    roster = peer.replica.roster
+    given_name = roster.claim(Kind.NAME, key).value
+    if given_name:
+        return given_name.decode()
+    for change, approved_by, _ in peer.membership.proposals:
+        if isinstance(change, Admit) and change.key == key:
+            return roster.proposed_name(key, approved_by)
+    return None
+
+
+def pending_guest(peer: PeerView, name: str) -> PeerId | None:
+    """Return the key that awaits admission under this name, if any."""
+    for proposal in peer.membership.proposals:
+        change = proposal.change
+        if isinstance(change, Admit) and not peer.replica.may_write(change.key):
+            proposed = name_to_admit(peer, change.key)
+            if proposed and name_key(proposed) == name_key(name):
+                return change.key
+    return None

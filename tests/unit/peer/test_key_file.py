@@ -14,7 +14,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.commands.keygen import keygen
-from gossipbook.peer.key_file import KeyFile
+from gossipbook.peer.keys import KeyFile
 
 pytestmark = pytest.mark.long
 

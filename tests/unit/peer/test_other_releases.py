@@ -11,8 +11,8 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.framework.interface import OTHER_RELEASE
-from gossipbook.peer.other_releases import OtherReleases
-from gossipbook.peer.wait_causes import WaitCauses
+from gossipbook.peer.connections import OtherReleases
+from gossipbook.peer.wait_notices import WaitCauses
 
 pytestmark = virtual_time
 

@@ -9,7 +9,7 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.peer import reused_keys
+from gossipbook.peer import keys
 
 pytestmark = virtual_time
 
@@ -34,7 +34,7 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
                     assert len(bob.book("ONE", final=True).orders) == 2 * (seq + 1)
             if is_new_process:
                 key = gb.Keypair.load_or_create(tmp_path / "key")
-                monkeypatch.setattr(reused_keys, "_running", set())
+                monkeypatch.setattr(keys, "_running", set())
 
 
 @pytest.mark.parametrize(
