@@ -64,11 +64,11 @@ class FinalView:
         """Return ``encode_approval`` of a change, for the current books."""
         if isinstance(change, ListMarket):
             self._peer._current_replica()
-        return encode_approval(self._peer.running, change, force=force)
+        return encode_approval(self.finality, change, force=force)
 
     def listed_by(self, change: ListMarket, *, force: bool) -> Market:
         self._peer._current_replica()
-        return market_to_list(self._peer.running, change, force=force)
+        return market_to_list(self.finality, change, force=force)
 
     def read_ledger(
         self,

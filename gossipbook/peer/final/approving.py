@@ -183,7 +183,7 @@ class ApproveCall:
             if isinstance(change, ListMarket) and change.if_absent:
                 await self._until_absence_is_known(change.market.symbol)
             try:
-                plan = plan_approval(self._protocol, change, self._encode, wait=self._wait)
+                plan = plan_approval(self._finality, change, self._encode, wait=self._wait)
             except GossipbookError as refusal:
                 if not (await self._await_catch_up() or await self._outwait(refusal)):
                     raise
@@ -202,18 +202,17 @@ class ApproveCall:
         """Protect the orders that a halt or a removal would shut out of a patient market. Return
         whether that has needed a wait, which outdates the plan. Raises UsageError, unless forced.
         """
-        protocol = self._protocol
-        market = halted_for_good(protocol, payload)
+        market = halted_for_good(self._finality, payload)
         if market is None and not voids_late_orders(payload, self._replica):
             return False
         if market is not None and not self._force:
-            require_closed(protocol, market)
+            require_closed(market, now_ms=self._protocol.present_ms)
         if self._may_await_late_orders:
             self._may_await_late_orders = False
             await self._fetch_late_orders(market)
             return True
         if market is not None and not self._force:
-            require_all_heard(protocol, market)
+            require_all_heard(self._finality, market)
         return False
 
     async def _fetch_late_orders(self, halted: Market | None) -> None:
@@ -249,7 +248,7 @@ class ApproveCall:
 
     async def _until_absence_is_known(self, symbol: str) -> None:
         def obstacle() -> str | None:
-            return why_absence_is_unknown(self._protocol, symbol, as_of_us=self._called_us)
+            return why_absence_is_unknown(self._finality, symbol, as_of_us=self._called_us)
 
         await self._until(lambda: obstacle() is None, obstacle)
 

@@ -56,7 +56,7 @@ class FinalRuntime:
         self._store = store
         protocol = driver.protocol
         if finality.autopilot is not None:
-            finality.autopilot.requests.check = partial(encode_approval, protocol, force=False)
+            finality.autopilot.requests.check = partial(encode_approval, finality, force=False)
         self.replica = finality.replica
         self.view = FinalView(peer)
         self.log = FinalLog(driver.log, protocol.own_id, finality.flood_watch)
