@@ -8,8 +8,8 @@ of a tunnel. There is one leg per ordered pair, so a new leg replaces the old on
 Tunnels are limited in number and in bandwidth, both per tunnel and in total. A tunnel closes when
 it is idle, or when either end stops being a witness.
 
-The junction does no I/O. A driver (``peer/forwarder.py`` or ``sim/relays.py``) copies the data,
-calls the target of a waiting leg, and removes a leg that has closed or reached its deadline.
+The junction does no I/O. A driver (``peer/final/forwarder.py``, ``sim/relays.py``) copies the
+data, calls the target of a waiting leg, and removes a leg that has closed or reached its deadline.
 """
 
 from abc import ABC, abstractmethod

@@ -16,7 +16,8 @@ import gossipbook as gb
 from gossipbook.framework.events import CONTRADICTED, CORRUPT_COPY, STRAY_MEMBER
 from gossipbook.gossip.fetching import News
 from gossipbook.identity import short
-from gossipbook.peer import difference_notices, inspection
+from gossipbook.peer import difference_notices
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.randomness import SeededRandom
 from gossipbook.services import health
 from gossipbook.sim.corruption import corrupt
@@ -190,7 +191,7 @@ async def test_checkpoint_in_doubt_is_named(detail):
 async def test_peer_on_another_chain_of_seals_says_so(monkeypatch):
     async with open_town([BOB]) as town:
         await linked_ann(town)
-        monkeypatch.setattr(inspection, "second_history", lambda _: STRAY_MEMBER)
+        monkeypatch.setattr(final_inspection, "second_history", lambda _: STRAY_MEMBER)
         assert await only_line(town) == f"gossipbook: {STRAY_MEMBER}"
 
 

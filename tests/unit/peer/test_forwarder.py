@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 from support.homes import HOMES, group_of, key_of
-from support.trio_peers import until
+from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -127,3 +127,13 @@ async def test_tunnels_of_a_removed_witness_are_closed():
             await group[name].approve(gb.Remove(key_of(FOUR).peer_id))
         await until(lambda: forwarder.junction.tunnel_count == 3, "three tunnels end", within_s=5)
         await group.final_after(ONE)
+
+
+async def test_peer_without_witnesses_refuses_a_tunnel_at_once():
+    network, genesis = gb.MemoryNetwork(), gb.Genesis("plain", [gb.Market("TEA")])
+    async with (
+        gb.open_peer(genesis, keypair(1), transport=network.transport("relay")) as relay,
+        network.transport("caller").open(genesis, keypair(2)) as caller,
+    ):
+        with trio.fail_after(1), pytest.raises(Unreachable):
+            await caller.open_tunnel(b"relay", relay.peer_id, keypair(3).peer_id)

@@ -27,7 +27,8 @@ class Door:
     def __init__(self, desks):
         self.desk, *self.others = desks
         self.peer = self.desk.peer
-        self.peer._inviter._address = "127.0.0.1:7000"
+        if self.peer.genesis.witnesses:
+            self.peer._inviter._address = "127.0.0.1:7000"
 
     async def invite(self, words=""):
         return Invitation.parse((await self.desk.do(f"invite {words}")).fields["invitation"]).secret

@@ -19,8 +19,8 @@ pytestmark = virtual_time
 NEXT_GOODBYE = b"\x06\x81\x0b"
 
 
-async def send_other_frame(network, number, *, dial, frame=NEXT_GOODBYE):
-    async with raw_connection(network, number, dial=dial) as remote:
+async def send_other_frame(network, number, *, dial, frame=NEXT_GOODBYE, **options):
+    async with raw_connection(network, number, dial=dial, **options) as remote:
         await remote.connection.send([frame])
         await until(lambda: remote.hung_up, "the link is closed", within_s=0.1)
 
@@ -82,10 +82,11 @@ async def test_wait_names_the_release_of_a_peer_that_only_dials():
 
 async def test_link_that_ends_for_its_version_confirms_no_handover():
     network = gb.MemoryNetwork()
-    async with at_address(network, 1, "alice", alone=True) as alice:
+    genesis = gb.Genesis("hosted", [gb.Market("TEA")], witnesses=[keypair(1).peer_id])
+    async with at_address(network, 1, "alice", genesis=genesis, alone=True) as alice:
         with patch.object(alice.running.finality.handover, "on_link_closed") as on_link_closed:
-            await send_other_frame(network, 2, dial="alice")
+            await send_other_frame(network, 2, dial="alice", genesis=genesis)
             assert not on_link_closed.called
-            async with raw_connection(network, 2, dial="alice"):
+            async with raw_connection(network, 2, dial="alice", genesis=genesis):
                 await trio.sleep(0.1)
             await until(lambda: on_link_closed.called, "any other end counts")

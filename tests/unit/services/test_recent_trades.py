@@ -10,7 +10,6 @@ from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services import recent_trades
 from gossipbook.services.recent_trades import read_recent
@@ -88,7 +87,7 @@ async def test_trades_end_at_a_block_that_is_unavailable(monkeypatch, fault, wai
         await pass_live_checkpoints(peer)
         kept = await trade(peer, 2)
         await pass_live_checkpoints(peer)
-        monkeypatch.setattr(inspection, "load_block", load)
+        monkeypatch.setattr(final_inspection, "load_block", load)
         began = peer.now()
         trades, omitted_until = await read_recent(peer, "TEA", 10)
         assert trades == kept and lost.time <= omitted_until < kept[0].time
@@ -96,7 +95,7 @@ async def test_trades_end_at_a_block_that_is_unavailable(monkeypatch, fault, wai
 
 
 async def test_ledger_is_not_read_if_the_retained_trades_suffice(monkeypatch) -> None:
-    monkeypatch.delattr(inspection, "ledger_snapshots")
+    monkeypatch.delattr(final_inspection, "ledger_snapshots")
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,):
         await trade(peer, 1)
         assert await quantities(peer, 10) == [1]

@@ -27,6 +27,7 @@ from gossipbook.cli.common.logs import (
 from gossipbook.cli.prompt.session import Session
 from gossipbook.overlay.peering import NO_ROOM
 from gossipbook.peer.event_log import EventLog
+from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.util.times import parse_time
 
 LINKS = logging.getLogger("gossipbook.links")
@@ -93,10 +94,15 @@ def test_only_warnings_about_events_are_withheld_and_only_for_a_while(
 ) -> None:
     configure("warning", as_json=True, file=None)
     log = EventLog(ALICE.peer_id)
+
+    def log_event() -> None:
+        if not FinalLog(log, ALICE.peer_id, flood_watch=None).event(event, 0):
+            log.event(event, None, 0)
+
     with without_event_warnings():
-        log.event(event, None, 0)
+        log_event()
         LINKS.warning("not an event")
-    log.event(event, None, 0)
+    log_event()
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
     assert [line["message"] for line in lines] == ["not an event", str(event)]
     assert not any(name.startswith("_") for name in lines[1])
