@@ -20,6 +20,7 @@ from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.published import Published
 from gossipbook.overlay.scopes import Scopes
+from gossipbook.overlay.status_flags import StatusFlag
 
 
 class TransportTraits(NamedTuple):
@@ -68,6 +69,9 @@ class Gossip:
             reaches_everyone=transport.reaches_everyone,
         )
         self.pings = self.peering.pings
+        relays = transport.relays_tunnels and context.config.relay_tunnels > 0
+        self.pings.announce(StatusFlag.TUNNELS, transport.opens_tunnels, at_once=False)
+        self.pings.announce(StatusFlag.RELAY, relays, at_once=False)
         self.dialling = Dialling(context, peering=self.peering)
         self.published = Published(context, peering=self.peering)
 

@@ -37,13 +37,11 @@ from gossipbook.framework import interface
 from gossipbook.framework.events import SyncProgress, markets_changed
 from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.gossip.targets import Targets
 from gossipbook.gossip.totals_scrub import TotalsScrub
 from gossipbook.gossip.witness_targets import WitnessTargets
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.overlay.exclusion import Exclusion
 from gossipbook.overlay.link import Link
-from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.tunnels import Seeking, TunnelCall, Tunnels
 from gossipbook.overlay.witness_policy import WitnessPolicy
 from gossipbook.protocol.codec import NO_CHANGE, Rule, one_token
@@ -98,10 +96,7 @@ class Finality:
         self.replica = setup.replica
         self._context = context = setup.context(CODEC)
         policy = WitnessPolicy(context, is_volunteer=autopilot)
-        if self.replica.has_witnesses:
-            self.market = market = Components(setup, context, policy, WitnessTargets)
-        else:
-            self.market = market = Components(setup, context, Policy(context), Targets)
+        self.market = market = Components(setup, context, policy, WitnessTargets)
         self._access = policy.access
         self._own_id, self._outbox = context.own_id, context.outbox
         self._gossip, self._signing, self._catch_up = market.gossip, market.signing, market.catch_up
@@ -122,8 +117,7 @@ class Finality:
         self._build_ledger(keep_trades_ms, backfill_bytes)
         self.autopilot = self._build_autopilot() if autopilot else None
         self._extend_gossip()
-        if self.replica.has_witnesses:
-            self._extend_signing()
+        self._extend_signing()
         self._extend_catching_up()
         self.consensus.restore(setup.stored)
         if self._may_lack_admissions():
@@ -332,8 +326,7 @@ class Finality:
         push.entry_callbacks.append(self.flood_watch.count)
         anti_entropy.view = lambda: self.consensus.voting.view
         anti_entropy.checkpoint_number = lambda: self.checkpoints.number
-        if self.replica.has_witnesses:
-            TotalsScrub(self._context, divergences=self._gossip.divergences)
+        TotalsScrub(self._context, divergences=self._gossip.divergences)
 
     def _extend_signing(self) -> None:
         own, head_check = self._signing.own, self._signing.head_check
@@ -365,11 +358,10 @@ class Finality:
             *catch_up.obstacles,
             Obstacle(lambda: self.vote_record.is_recovering_alone, LATER_SEALS),
             Obstacle(lambda: self.totals_download.is_awaited),
-            Obstacle(lambda: self.replica.has_witnesses and freshness.awaits_seal_number()),
+            Obstacle(freshness.awaits_seal_number),
         ]
         self.recovery_wait.change_callbacks += [freshness.follow_recovery, catch_up.schedule_check]
-        if self.replica.has_witnesses:
-            catch_up.answered_callbacks.append(self.approval_requests.after_step)
+        catch_up.answered_callbacks.append(self.approval_requests.after_step)
 
     def _may_lack_admissions(self) -> bool:
         """Return whether the network has run, and may have members of whom the store has no record:

@@ -112,7 +112,7 @@ async def test_relay_cannot_pass_off_an_unreachable_member_as_a_candidate(lie, m
         if lie == "no common relay":
             elsewhere = ((key_of("bob").peer_id, b"bob"),)
             monkeypatch.setattr(Tunnels, "_relays_to_advertise", lambda _: elsewhere)
-        ann.tunnels._forward = lambda seeking, _: held.append(seeking)
+        ann.finality.tunnels._forward = lambda seeking, _: held.append(seeking)
         await promote(group, "home1", "ann")
         await group.tasks.close("home2")
         await trio.sleep(13 if lie == "late" else 0)

@@ -120,7 +120,7 @@ def test_change_beyond_the_rate_is_announced_when_its_retry_is_due(monkeypatch):
     witness, outbox = cluster.peers[1], Mock()
     announcer = approval_requests.ApprovalRequests(
         Mock(own_id=witness.peer_id, replica=witness.replica, outbox=outbox),
-        approvals=witness.running.own_approvals,
+        approvals=witness.running.finality.own_approvals,
     )
     for now_us, count in ((0, 1), (4_999_999, 1), (5_000_000, 2)):
         outbox.now_us = now_us
@@ -275,7 +275,7 @@ def test_witness_that_withdrew_is_asked_after_a_restart_only_if_proposed_anew(
         approve(cluster, [0], change)
     cluster.restart(1)
     cluster.run_for(3)
-    asked = cluster.peers[1].running.approval_requests.announced()
+    asked = cluster.peers[1].running.finality.approval_requests.announced()
     assert [request.change for request in asked] == ([change] if is_proposed_anew else [])
 
 

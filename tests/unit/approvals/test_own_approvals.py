@@ -93,10 +93,10 @@ def test_answers_are_the_same_after_a_restart(seed):
                         approve(cluster, [1, 2, 3], random.choice(CHANGES))
                     approve(cluster, [1, 2, 3], gb.Admit(own_id, witness=True))
         cluster.run_for(0.5)
-        before = answers(witness.running.own_approvals)
+        before = answers(witness.running.finality.own_approvals)
         assert answers(OwnApprovals(witness.replica, own_id, list)) == before, step
     restart(cluster)
-    assert answers(cluster.peers[0].running.own_approvals)[:4] == before[:4]
+    assert answers(cluster.peers[0].running.finality.own_approvals)[:4] == before[:4]
 
 
 @pytest.mark.long
@@ -135,7 +135,7 @@ def test_approval_that_has_made_room_for_others_is_not_renewed_after_a_restart(m
 
 def test_approval_that_is_signed_again_is_no_longer_withdrawn():
     cluster = cluster_of(2)
-    approvals = cluster.peers[0].running.own_approvals
+    approvals = cluster.peers[0].running.finality.own_approvals
     approve(cluster, [0], HALT)
     cluster.withdraw_approvals(0, "TEA")
     cluster.run_for(0.5)
@@ -148,7 +148,7 @@ def test_queued_listing_is_expected_of_its_own_market_only():
     witness = cluster_of(2).peers[0]
     halted = gb.Market("TEA", closes=gb.HALTED)
     queue = [SignedListing.of(halted, witness.replica.genesis)]
-    listings = witness.running.own_approvals.listings
+    listings = witness.running.finality.own_approvals.listings
     assert listings.expected("TEA", queue) == halted
     assert listings.expected("ONE", queue) == gb.Market("ONE")
 
@@ -157,7 +157,7 @@ def test_queued_listing_is_expected_of_its_own_market_only():
 def test_pruning_forgets_exactly_the_approvals_before_the_retained_log():
     cluster = cluster_of(2, every=8)
     witness = cluster.peers[0]
-    approvals = witness.running.own_approvals
+    approvals = witness.running.finality.own_approvals
     for cap in range(5, 25):
         approve(cluster, [0], listing(max_open_orders=cap))
         trade(cluster)

@@ -91,7 +91,7 @@ async def join_after_pruned_trades(cluster):
     await cluster.join()
     bob = cluster.peers[1]
     await bob.wait_until_caught_up()
-    return bob.running.backfill
+    return bob.running.finality.backfill
 
 
 def open_founder(latency_s=0.2):

@@ -71,7 +71,7 @@ async def test_open_request_is_not_reported_as_undone_and_can_be_repeated():
         guest, member = key(20).peer_id, key(21).peer_id
         await bob.approve(gb.Admit(member, witness=False))
         await bob.approve(gb.Name(bob.peer_id, "amy"))
-        ann.running.autopilot.requests.check = None  # so that the requests stay open
+        ann.running.finality.autopilot.requests.check = None  # so that the requests stay open
         for change, undoing in [
             (gb.Admit(guest, witness=False), gb.Remove(guest)),
             (gb.Remove(member), gb.Admit(member, witness=False)),
@@ -88,7 +88,7 @@ async def test_open_request_is_not_reported_as_undone_and_can_be_repeated():
 async def test_ignored_request_names_the_witnesses_and_never_takes_effect():
     async with club(2) as cluster:
         ann, bob = cluster.peers
-        requests = ann.running.autopilot.requests
+        requests = ann.running.finality.autopilot.requests
         check, requests.check = requests.check, None
         name = bob.all_names.get(ann.peer_id, ann.peer_id.hex()[:8])
         with trio.fail_after(15), pytest.raises(gb.UsageError, match=f"has failed.*{name}"):

@@ -139,11 +139,11 @@ async def test_two_that_have_slept_together_do_not_oscillate(seconds, stops_cloc
 async def test_peer_that_wakes_without_its_links_does_not_count_itself_dialable():
     async with pair_with_a_reseated_founder() as cluster:
         laptop = cluster.peers[LAPTOP]
-        assert laptop.running.autopilot.ranking.is_dialable(laptop.peer_id)
+        assert laptop.running.finality.autopilot.ranking.is_dialable(laptop.peer_id)
         cluster.partition([LAPTOP])
         await nap(cluster, LAPTOP)
         await trio.sleep(20)
-        assert not laptop.running.autopilot.ranking.is_dialable(laptop.peer_id)
+        assert not laptop.running.finality.autopilot.ranking.is_dialable(laptop.peer_id)
 
 
 async def test_laptop_that_wakes_behind_a_router_yields_although_its_bot_is_still_linked():
@@ -174,7 +174,7 @@ async def test_two_that_always_rank_each_other_first_back_off(monkeypatch, other
     async with club(2) as cluster:
         monkeypatch.setattr(Ranking, "ordered", itself_last)
         if not other_backs_off:
-            cluster.peers[SERVER].running.autopilot.ranking.next_yield_us = lambda _: 0
+            cluster.peers[SERVER].running.finality.autopilot.ranking.next_yield_us = lambda _: 0
         await place_promptly(cluster.peers[LAPTOP])
         yielded_minutes, before = [], [LAPTOP]
         for second in range(600):
@@ -236,6 +236,6 @@ async def test_guest_does_not_outrank_the_witness_that_has_just_woken_to_admit_i
 async def test_dial_in_a_private_network_counts_only_without_public_links(scope, is_dialable):
     async with club(2) as cluster:
         protocol = cluster.peers[0].running
-        [link], ranking = protocol.links, protocol.autopilot.ranking
+        [link], ranking = protocol.links, protocol.finality.autopilot.ranking
         link.scope, ranking._own.dialled_from = scope, {"private"}
         assert ranking.is_dialable(protocol.own_id) == is_dialable

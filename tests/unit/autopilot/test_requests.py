@@ -38,7 +38,7 @@ async def seconded(cluster, *changes, delay_s=0):
     witness, member = cluster.peers[0], cluster.peers[-1]
     by_payload = {encode(member, change): change for change in changes}
     start = witness.replica.head(witness.peer_id).length
-    witness.running.autopilot.requests.second = lambda _: None
+    witness.running.finality.autopilot.requests.second = lambda _: None
     await request(member, *changes)
     await trio.sleep(1 + delay_s)
     resume(witness)
@@ -47,8 +47,8 @@ async def seconded(cluster, *changes, delay_s=0):
 
 
 def resume(witness):
-    del witness.running.autopilot.requests.second
-    witness.running.autopilot._request_review()
+    del witness.running.finality.autopilot.requests.second
+    witness.running.finality.autopilot._request_review()
 
 
 def signed_since(peer, start):
@@ -113,7 +113,7 @@ async def test_request_of_a_member_that_has_been_removed_since_is_not_signed():
 async def test_witness_that_catches_up_drops_its_waiting_requests():
     async def fall_behind():
         await trio.sleep(0.5)
-        cluster.peers[0].running.autopilot.requests.read_seals(is_skipping=True)
+        cluster.peers[0].running.finality.autopilot.requests.read_seals(is_skipping=True)
 
     async with club(2) as cluster, trio.open_nursery() as nursery:
         nursery.start_soon(fall_behind)
@@ -123,11 +123,11 @@ async def test_witness_that_catches_up_drops_its_waiting_requests():
 async def first_batch(cluster, requests):
     """Return what the first witness signs at once, when the ``requests`` of these peers wait."""
     for index in seated(cluster):
-        cluster.peers[index].running.autopilot.requests.second = lambda _: None
+        cluster.peers[index].running.finality.autopilot.requests.second = lambda _: None
     for peer, changes in requests.items():
         await request(peer, *changes)
         await trio.sleep(1)
-    pilot, batch = cluster.peers[0].running.autopilot, []
+    pilot, batch = cluster.peers[0].running.finality.autopilot, []
 
     def sign(approval):
         batch.append(approval)
@@ -156,7 +156,7 @@ async def test_witnesses_are_removed_one_at_a_time():
 async def block_listing(cluster, nursery, outcomes):
     """Have the standby ask for low funds, which an order then overdraws. Return the order."""
     ann, standby = cluster.peers[0], cluster.peers[-1]
-    autopilots = [cluster.peers[index].running.autopilot for index in seated(cluster)]
+    autopilots = [cluster.peers[index].running.finality.autopilot for index in seated(cluster)]
     checks = [autopilot.requests.check for autopilot in autopilots]
     approval = encode(standby, LOW_FUNDS)
 
@@ -195,7 +195,7 @@ async def test_blocked_listing_follows_the_cancel_unless_it_is_withdrawn(seats, 
         market = ann.genesis.market("TEA")
         assert (market.closes == gb.HALTED) == (meanwhile == "halt")
         assert bool(market.funds) == (error is None) == (meanwhile != "withdrawal")
-        assert not ann.running.own_approvals.pending_markets()
+        assert not ann.running.finality.own_approvals.pending_markets()
 
 
 @pytest.mark.parametrize("has_seat", [False, True])
@@ -212,6 +212,6 @@ async def test_listing_that_most_have_withdrawn_neither_returns_nor_delays_a_hal
         for witness in bob, cat:
             await request(witness, Withdrawal("TEA"))
         await trio.sleep(2)
-        assert not bob.running.own_approvals.pending_markets()
+        assert not bob.running.finality.own_approvals.pending_markets()
         with trio.fail_after(5):
             await (bob if has_seat else standby).approve(gb.ListMarket(HALTED), wait=True)

@@ -133,7 +133,7 @@ def falsify_positions(peer: SimulatedPeer) -> None:
     totals = history.totals_at(number)
     swapped = dict(zip(totals.markets[0], reversed(totals.markets[0].values()), strict=True))
     history.adopt(number, replace(totals, markets=(swapped, *totals.markets[1:])))
-    peer.running._pruning.save_oldest()
+    peer.running.finality.pruning.save_oldest()
 
 
 def seconds_for_trades(cluster: LateCluster, count: int) -> float:
@@ -160,7 +160,7 @@ def test_new_network_activates_upgrade_with_its_first_seal() -> None:
 def test_plain_first_seal_is_refused(adversary: int) -> None:
     """It would end at a checkpoint, and the ledger would begin after its trade."""
     cluster = Cluster(GENESIS, peers=5, witnesses=4)
-    cluster.peers[adversary].running.activation.upgraded = lambda seal, _: seal
+    cluster.peers[adversary].running.finality.activation.upgraded = lambda seal, _: seal
     cluster.run_for(1)
     cluster.peers[MEMBER].place([limit("buy"), limit("sell"), *FILLER])
     cluster.run_for(1)
@@ -171,7 +171,7 @@ def test_plain_first_seal_is_refused(adversary: int) -> None:
 def test_first_seal_is_the_upgrade_seal_after_many_failed_views() -> None:
     cluster = Cluster(GENESIS, peers=4, witnesses=4)
     cluster.run_for(1)
-    engines = [peer.running.consensus for peer in cluster.peers]
+    engines = [peer.running.finality.consensus for peer in cluster.peers]
     for engine in engines:
         engine.might_propose = lambda _: False
     cluster.submit(0, [limit("buy"), limit("sell"), *FILLER])
@@ -199,18 +199,18 @@ def test_leader_pauses_five_seconds_after_proposing_the_upgrade_seal() -> None:
     cluster = LateCluster()
     cluster.lost_kinds = {"Votes"}
     cluster.make_ready(range(4))
-    key = cluster.peers[0].running.consensus.voting.leader(0)
+    key = cluster.peers[0].running.finality.consensus.voting.leader(0)
     (leader,) = [peer.running for peer in cluster.peers if peer.peer_id == key]
-    cluster.run_until(lambda: leader.consensus.voting.signed)
+    cluster.run_until(lambda: leader.finality.consensus.voting.signed)
     proposed_s = cluster.now
-    cluster.run_until(lambda: leader.activation.is_due)
+    cluster.run_until(lambda: leader.finality.activation.is_due)
     assert cluster.now - proposed_s == pytest.approx(5, abs=0.5)
 
 
 def test_pause_between_upgrade_proposals_doubles_up_to_a_minute() -> None:
     cluster = LateCluster()
     cluster.make_ready([0])
-    activation = cluster.peers[0].running.activation
+    activation = cluster.peers[0].running.finality.activation
     for pause_s in (5, 10, 20, 40, 60, 60):
         activation.note_vote(is_proposal=True)
         activation._outbox.now_us += pause_s * 1_000_000 - 1
@@ -307,7 +307,7 @@ def test_upgrade_completes_despite_a_proposal_with_a_false_digest(
     adversary: int,
 ) -> None:
     cluster = LateCluster()
-    cluster.peers[adversary].running.activation._totals_digest = lambda: (0, bytes(32))
+    cluster.peers[adversary].running.finality.activation._totals_digest = lambda: (0, bytes(32))
     cluster.make_ready(range(4))
     cluster.run_until_active(5)
     cluster.check_settlement()
@@ -323,8 +323,8 @@ def test_byzantine_witness_cannot_reset_positions_with_upgrade_seal() -> None:
     genesis, latest = adversary.genesis, adversary.replica.checkpoints[-1]
     empty_totals = TradeTotals.beginning(genesis, latest.number, latest.state(genesis).time_ms)
     digest = digest_of(genesis, latest.number, empty_totals.encode())
-    adversary.running.activation._totals_digest = lambda: (latest.number, digest)
-    adversary.running.activation.accepts = lambda seal, _: seal.totals_digest == digest
+    adversary.running.finality.activation._totals_digest = lambda: (latest.number, digest)
+    adversary.running.finality.activation.accepts = lambda seal, _: seal.totals_digest == digest
     cluster.make_ready([0, 1, 2])
     for _ in range(4):  # each witness leads
         cluster.trade()
@@ -340,7 +340,7 @@ def test_liar_and_one_witness_without_totals_cannot_change_positions(lie: str) -
     """They are f + 1. The liar also keeps the others from activating for two minutes."""
     cluster = LateCluster()
     cluster.lose_totals([1, 2])
-    liar = cluster.peers[2].running.activation
+    liar = cluster.peers[2].running.finality.activation
     if lie == "false digest":
         liar._totals_digest = lambda: (0, bytes(32))
     liar.accepts = lambda seal, _: (seal.totals_since, seal.totals_digest) == liar._totals_digest()
@@ -416,7 +416,7 @@ def test_reset_of_the_totals_is_stored_before_its_seal_is_committed() -> None:
     digest = digest_of(genesis, latest.number, empty_totals.encode())
     plain = Seal.make(genesis.network_id, sealed.number + 1, sealed.id, sealed.time_ms, ())
     reset = UpgradeSeal.of(plain, genesis.network_id, latest.number, digest, LEVEL)
-    assert peer.running.totals_download.obtain(reset)
+    assert peer.running.finality.totals_download.obtain(reset)
     cluster.leave(MEMBER)
     cluster.restart(MEMBER)
     assert peer.position("ONE", cluster.peers[0].peer_id).sold == 0
@@ -449,10 +449,10 @@ def test_witness_keeps_the_totals_of_a_seal_that_it_voted_for(is_download_runnin
     cluster.make_ready([3])
     cluster.run_for(1)
     witness, network_id = cluster.peers[3], cluster.genesis.network_id
-    engine, sealed = witness.running.consensus, witness.replica.sealed
+    engine, sealed = witness.running.finality.consensus, witness.replica.sealed
     plain = Seal.make(network_id, sealed.number + 1, sealed.id, sealed.time_ms, ())
     longer, own = (
-        UpgradeSeal.of(plain, network_id, *peer.running.activation._totals_digest(), LEVEL)
+        UpgradeSeal.of(plain, network_id, *peer.running.finality.activation._totals_digest(), LEVEL)
         for peer in (cluster.peers[0], witness)
     )
     engine.voting.count(
@@ -466,7 +466,10 @@ def test_witness_keeps_the_totals_of_a_seal_that_it_voted_for(is_download_runnin
     engine._sign(Vote(plain.number, 0, ACCEPT, own.id, witness.peer_id))
     assert not engine.might_propose(longer)
     cluster.run_for(3)
-    assert witness.running.activation._totals_digest() == (own.totals_since, own.totals_digest)
+    assert witness.running.finality.activation._totals_digest() == (
+        own.totals_since,
+        own.totals_digest,
+    )
 
 
 @pytest.mark.long
@@ -577,7 +580,7 @@ def test_repeated_chunk_cannot_stall_the_download_of_positions(
     assert isinstance(request, GetSums)
     cluster.run_for(0.2)
     cluster.lost_kinds.clear()
-    cluster.peers[adversary].running.totals_download._encode = lambda *_: (
+    cluster.peers[adversary].running.finality.totals_download._encode = lambda *_: (
         b"",
         b"",
     )  # serves nothing
@@ -600,7 +603,7 @@ def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
     cluster = LateCluster(seed=steps)
     falsify_positions(cluster.peers[3])
     cluster.make_ready(range(3))
-    voters = [peer.running.consensus.voting for peer in cluster.peers[:3]]
+    voters = [peer.running.finality.consensus.voting for peer in cluster.peers[:3]]
     while not any(type(seal) is UpgradeSeal for voter in voters for seal in voter.seals.values()):
         cluster.step()
     for _ in range(steps):

@@ -87,7 +87,7 @@ def leave_bob_awaiting_entries(club):
         club.lie(index, News, lambda news, recipient: None if recipient == BOB else news)
     club.peers[DAN].place(ORDER)
     club.run_for(2)
-    assert club.peers[BOB].running.consensus.voting.decided()
+    assert club.peers[BOB].running.finality.consensus.voting.decided()
     club.submit(BOB, ORDER)
 
 

@@ -108,10 +108,10 @@ def test_returning_witness_receives_backlog_of_votes_larger_than_one_frame() -> 
     cluster.crash(3)
     adversary = cluster.peers[2]
     adversary.correct = False
-    adversary.running.consensus.voting._proposal = lambda: None  # type: ignore[method-assign]
+    adversary.running.finality.consensus.voting._proposal = lambda: None  # type: ignore[method-assign]
     trade(cluster, 5, at=[0, 1])
     cluster.run_for(800)
-    voting = cluster.peers[0].running.consensus.voting
+    voting = cluster.peers[0].running.finality.consensus.voting
     assert sum(map(len, voting.votes[voting.number].values())) > MAX_VOTES
     before = cluster.counters.message_bytes
     cluster.run_for(60)
@@ -127,7 +127,9 @@ def test_step_of_a_long_stall_does_not_scan_the_votes_for_each_old_proposal() ->
     cluster = cluster_of(4, witnesses=4)
     cluster.run_for(1)
     cluster.crash(3)
-    voting, _, abstainer = (peer.running.consensus.voting for peer in cluster.correct_peers)
+    voting, _, abstainer = (
+        peer.running.finality.consensus.voting for peer in cluster.correct_peers
+    )
     abstainer._proposal = lambda: None
     trade(cluster, 5, at=[0, 1])
     cluster.run_for(60)
@@ -141,7 +143,10 @@ def club_by_turn(witnesses: int) -> tuple[Club, list[gb.sim.SimulatedPeer]]:
     """Return an idle network, and its witnesses in the order in which they lead."""
     club = Club(witnesses, witnesses=witnesses)
     club.run_for(1)
-    voting, by_key = club.peers[0].running.consensus.voting, {p.peer_id: p for p in club.peers}
+    voting, by_key = (
+        club.peers[0].running.finality.consensus.voting,
+        {p.peer_id: p for p in club.peers},
+    )
     return club, [by_key[voting.leader(view)] for view in range(witnesses)]
 
 
@@ -162,10 +167,10 @@ def test_further_votes_do_not_repeat_the_fetch_of_proposed_entries() -> None:
     club.withhold(silent.index, Votes)
     for peer in club.peers:
         club.lie(peer.index, News, lambda news, to: None if to == lacking.index else news)
-    engine, fetches = lacking.running.consensus, []
+    engine, fetches = lacking.running.finality.consensus, []
     engine._fetching.expect = lambda _, author, length: fetches.append((author, length))
     club.submit(leader.index, ORDER)
-    assert club.seconds_until(lambda: voter.running.consensus.voting.signed, at_most=1)
+    assert club.seconds_until(lambda: voter.running.finality.consensus.voting.signed, at_most=1)
     club.run_for(0.05)
     assert len(engine.voting.lacking(0)) == 2
     assert fetches == [(leader.peer_id, 1)]
@@ -174,7 +179,7 @@ def test_further_votes_do_not_repeat_the_fetch_of_proposed_entries() -> None:
 def test_fetch_of_proposed_entries_is_repeated_when_it_times_out() -> None:
     club, (leader, lacking) = club_by_turn(2)
     club.withhold(leader.index, News, Compare, AllHeads)
-    engine, fetched_us = lacking.running.consensus, []
+    engine, fetched_us = lacking.running.finality.consensus, []
     engine._fetching.expect = lambda *_: fetched_us.append(club.now_us)
     club.submit(leader.index, ORDER)
     assert club.seconds_until(lambda: len(fetched_us) > 1, at_most=1)
@@ -185,7 +190,7 @@ def test_entries_of_a_decided_seal_are_fetched_once_per_timeout() -> None:
     club = Club(2, witnesses=1)
     club.run_for(1)
     club.withhold(0, News, Compare, AllHeads)
-    engine, fetched_us = club.peers[1].running.consensus, []
+    engine, fetched_us = club.peers[1].running.finality.consensus, []
 
     def fetch_now(_):
         fetched_us.append(club.now_us)

@@ -20,7 +20,7 @@ def reports_nothing(compare, recipient):
 
 
 def standing(club, index):
-    return club.peers[index].running.consensus.eligibility.standing
+    return club.peers[index].running.finality.consensus.eligibility.standing
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ def voting_on_second_seal():
     club.submit(0, ORDER)
     club.run_for(0.5)
     (link,) = witness.running.links
-    return witness.running.consensus, link
+    return witness.running.finality.consensus, link
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,10 @@ def test_batch_of_seals_that_was_not_requested_fits_a_small_frame(is_requested, 
     club.run_for(1)
     for _ in range(16):
         club.peers[0].place(ORDER)
-    exchange, (link,) = club.peers[0].running.consensus._exchange, club.peers[0].running.links
+    exchange, (link,) = (
+        club.peers[0].running.finality.consensus._exchange,
+        club.peers[0].running.links,
+    )
     sent, link.seal_number = [], 0
     exchange._encode = lambda final: (bytes(2_000), b"")
     exchange._outbox.send = lambda _, message: sent.append(len(message.seals))

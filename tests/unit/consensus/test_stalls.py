@@ -99,7 +99,7 @@ async def test_stall_diagnosis_reports_slow_links_with_round_trip_time():
         await group.final_after("ann")
         group.network.set_link(gb.Link(latency=(0.6, 0.6)))
         await trio.sleep(10)
-        stall = ann.running.consensus.witness_monitor.diagnose()
+        stall = ann.running.finality.consensus.witness_monitor.diagnose()
     assert "the links are slow: a round trip takes 1.2 s" in str(stall)
 
 

@@ -76,7 +76,7 @@ def test_view_timeout_shrinks_when_the_links_recover():
     cluster = cluster_of(4, witnesses=4)
     cluster.set_link(gb.Link(latency=(2, 2)))
     cluster.run_for(30)
-    voting = cluster.peers[0].running.consensus.voting
+    voting = cluster.peers[0].running.finality.consensus.voting
     leader = next(peer for peer in cluster.peers if peer.peer_id == voting.leader(0))
     cluster.crash(leader.index)
     author = next(peer for peer in cluster.peers if peer is not leader)
@@ -98,5 +98,5 @@ def test_new_links_do_not_shorten_the_view_timeout_before_they_are_measured():
     cluster.heal()
     for _ in range(150):
         cluster.run_for(0.1)
-        assert cluster.peers[0].running.consensus.timeouts.view_us >= 3 * 2_200_000
+        assert cluster.peers[0].running.finality.consensus.timeouts.view_us >= 3 * 2_200_000
     assert len(cluster.peers[0].peers()) == 3

@@ -22,7 +22,7 @@ def test_seals_attached_to_resent_votes_are_limited_in_total_size(
 ) -> None:
     cluster = cluster_of(4, witnesses=4)
     cluster.run_for(1)
-    engine = cluster.peers[0].running.consensus
+    engine = cluster.peers[0].running.finality.consensus
     link = next(iter(engine._peering.links.values()))
     sizes = 1_000, MAX_SEAL_BYTES - 1_000 + excess_bytes
     seals = [seal_of_size(size, time_ms=index) for index, size in enumerate(sizes)]

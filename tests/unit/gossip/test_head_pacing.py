@@ -133,4 +133,4 @@ def test_offline_cancel_does_not_wait_for_its_authors_state_sync(
     club.seconds_until(lambda: witness.peers(), at_most=30)
     club.run_for(0.3)
     assert witness.replica.head(guest.peer_id).length == earlier_count + 2
-    assert guest.running._state_sync.is_behind
+    assert guest.running.finality.state_sync.is_behind

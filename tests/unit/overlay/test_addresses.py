@@ -175,5 +175,5 @@ def test_hints_of_a_seeking_witness_are_sent_without_zone_and_localized_on_recei
     messages = [decode_message(data, max_size=len(data)) for data in sent]
     hints = [hint for m in messages if isinstance(m, Seeking) for _, hint in m.relays]
     assert hints and not [hint for hint in hints if b"%" in hint]
-    (other,) = cluster.peers[0].running.tunnels._others.values()
+    (other,) = cluster.peers[0].running.finality.tunnels._others.values()
     assert [hint[-4:] for hint in other.relays.values()] == [b"%own"]

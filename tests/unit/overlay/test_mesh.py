@@ -119,7 +119,7 @@ def test_announced_entry_is_fetched_if_its_push_was_lost():
 
 def test_witnesses_fetch_proposed_entries_that_only_the_leader_holds():
     cluster = witnesses(4, link=NEAR, config=gb.GossipConfig(compare_us=60_000_000))
-    voting = cluster.peers[0].running.consensus.voting
+    voting = cluster.peers[0].running.finality.consensus.voting
     (leader,) = [peer for peer in cluster.peers if peer.peer_id == voting.leader(0)]
     is_push = bytes([NUMBERS[News], 2])  # `News` with the flag "complete", which replies lack
     leader.outgoing = lambda frame: frame[1:3] != is_push

@@ -5,6 +5,7 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
 from support.protocol_driver import CONFIG, Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.book.payload import encode_payload
+from gossipbook.consensus.messages import GetSeals
 from gossipbook.encoding import encode
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.events import PeerUp
@@ -639,3 +640,13 @@ def test_ban_for_a_forged_entry_names_the_kind_of_message() -> None:
     (verify,) = outputs_of(peer.receive(LinkId(1), news), Verify)
     (drop,) = outputs_of(peer.handle(Verified(verify.token, (None,))), DropLink)
     assert drop.reason.endswith("did not sign (in its News message)")
+
+
+def test_message_of_finality_closes_only_its_link_in_a_network_without_witnesses() -> None:
+    peer = Peer()
+    assert peer.protocol.finality is None
+    for link in 2, 3:
+        peer.link(link, link, b"peer%d" % link, dialled=False)
+    peer.receive(2, GetSeals(1))
+    assert peer.protocol.linked_peers == [key(3).peer_id]
+    assert peer.protocol.statistics.refused_messages == 1

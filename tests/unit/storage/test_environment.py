@@ -209,7 +209,7 @@ def test_reader_of_the_ledger_only_delays_pruning(store, monkeypatch, caplog):
                 await trade(peer, 3)
                 assert await numbers(peer) == [*range(55)]
             await trio.sleep(5)
-            assert not peer.running.blocks.is_failing and not peer.damage
+            assert not peer.running.finality.blocks.is_failing and not peer.damage
 
     monkeypatch.setattr(ledger_file, "OWNER_WAIT_S", 0)
     run_in_virtual_time(main)

@@ -88,12 +88,12 @@ def test_unavailable_ledger_block_is_reported_quickly_and_fetched_later():
     with pytest.raises(gb.HistoryForgotten, match="lacks trades 0 to 63"):
         newcomer.ledger("ONE")
     assert cluster.now - began < 6
-    assert newcomer.running.backfill.missing_count > 0
+    assert newcomer.running.finality.backfill.missing_count > 0
     cluster.run_for(100)
     assert requests(newcomer) < 30, "retries back off"
     cluster.restart(1)
     cluster.run_for(10)
-    assert newcomer.running.backfill.missing_count == 0
+    assert newcomer.running.finality.backfill.missing_count == 0
     cluster.partition({newcomer.index})
     assert newcomer.ledger("ONE") == trades
 
@@ -185,7 +185,10 @@ def test_archive_serves_its_trades_even_if_later_ones_are_unavailable():
     witness.store.blocks |= blocks
     cluster.run_for(30)
     assert archive.ledger("ONE") == witness.ledger("ONE")
-    assert (archive.running.backfill.missing_count, archive.replica.pruned_history.anchors) == (
+    assert (
+        archive.running.finality.backfill.missing_count,
+        archive.replica.pruned_history.anchors,
+    ) == (
         0,
         {},
     )

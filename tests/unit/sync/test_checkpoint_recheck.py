@@ -70,11 +70,13 @@ def reports(club, index):
 def assert_right_checkpoint_is_certified(club, honest=GUEST):
     own = club.peers[honest].replica.checkpoints[-1]
     until_s = club.now + 1.5  # the certificate travels with the next comparison
-    while any(own.number not in peer.running.checkpoints.certificates for peer in club.peers):
+    while any(
+        own.number not in peer.running.finality.checkpoints.certificates for peer in club.peers
+    ):
         assert club.step() and club.now < until_s
     assert not reports(club, honest), "its own checkpoints stand"
     for peer in club.peers:
-        assert peer.running.checkpoints.certificates[own.number][:3] == own.vouched[:3]
+        assert peer.running.finality.checkpoints.certificates[own.number][:3] == own.vouched[:3]
         assert [trade.quantity for trade in peer.ledger("TEA")] == [2]
         assert "unresolved" not in [event.status for event in reports(club, peer.index)]
 
@@ -122,11 +124,11 @@ def test_corruption_is_found_at_any_time_of_any_interval(intervals_before, comma
 def test_corruption_is_not_inherited_by_further_uncertified_checkpoints():
     club = traded_club()
     host = club.peers[HOST]
-    host.running.checkpoints.after_step = lambda: None
+    host.running.finality.checkpoints.after_step = lambda: None
     spoil(host, "ticket")
     for _ in range(3):
         club.peers[GUEST].place([FILLER] * INTERVAL)
-    del host.running.checkpoints.after_step
+    del host.running.finality.checkpoints.after_step
     club.run_for(2)
     assert_right_checkpoint_is_certified(club)
 
@@ -150,7 +152,7 @@ def test_nothing_is_certified_without_an_intact_copy_until_the_advised_restart()
     club.run_for(1)
     spoil_copy(host)
     pass_checkpoint(club)
-    assert club.peers[GUEST].running.checkpoints.unsigned_count == 1
+    assert club.peers[GUEST].running.finality.checkpoints.unsigned_count == 1
     assert reports(club, HOST)[-1].detail == CORRUPT_COPY
     club.reboot(HOST)
     host.events.clear()
@@ -172,7 +174,7 @@ def test_comparison_does_not_replace_a_book_by_the_replay_of_a_corrupt_copy():
 def test_corruption_of_the_replay_itself_changes_nothing():
     club = traded_club()
     pass_checkpoint(club)
-    second = club.peers[HOST].running.checkpoints.recheck._replay._second
+    second = club.peers[HOST].running.finality.checkpoints.recheck._replay._second
     CORRUPTIONS["ticket"](second.market("TEA").engine)
     pass_checkpoint(club)
     assert_right_checkpoint_is_certified(club)
@@ -184,7 +186,7 @@ def test_replay_keeps_no_history():
     for _ in range(3):
         club.peers[GUEST].place([ASKS[0], BUY])
         pass_checkpoint(club)
-    second = club.peers[HOST].running.checkpoints.recheck._replay._second
+    second = club.peers[HOST].running.finality.checkpoints.recheck._replay._second
     assert len(second.checkpoints) == 1 and not (second.seals or second.unwritten)
     assert not second.history("TEA")._retired
 
@@ -202,7 +204,7 @@ def test_neither_side_of_a_handover_certifies_corruption(corrupted):
     guest = club.peers[GUEST]
     assert guest.membership.witnesses == (successor.peer_id,)
     for signer, own in zip((host, successor), guest.replica.checkpoints[-2:], strict=True):
-        assert signer.running.checkpoints.certificates[own.number][:3] == own.vouched[:3]
+        assert signer.running.finality.checkpoints.certificates[own.number][:3] == own.vouched[:3]
     assert not reports(club, GUEST)
 
 
@@ -223,7 +225,7 @@ def test_long_interval_is_replayed_in_slices(then, monkeypatch):
         club.submit_nowait(GUEST, [FILLER] * 256)
     while not slices:
         club.run_for(0.001)
-    assert host.running.checkpoints.recheck.is_running == (then != "hands over")
+    assert host.running.finality.checkpoints.recheck.is_running == (then != "hands over")
     if then == "restarts":
         club.crash(HOST)
         club.restart(HOST)
@@ -252,7 +254,7 @@ def test_guest_that_is_outvoted_repairs_its_earlier_checkpoint_too():
     spoil(club.peers[GUEST], "ticket")
     pass_checkpoint(club)
     pass_checkpoint(club)
-    *_, latest = club.peers[HOST].running.checkpoints.certificates.values()
+    *_, latest = club.peers[HOST].running.finality.checkpoints.certificates.values()
     club.send(HOST, StateVotes(latest.votes))
     club.run_for(0.2)
     assert [event.status for event in reports(club, GUEST)] == ["healed"]
@@ -265,15 +267,19 @@ def test_only_a_certificate_that_contradicts_the_replay_is_unresolved(
 ):
     club = traded_club()
     host, guest = club.peers
-    host.running.checkpoints.recheck.confirms = lambda *_, **__: True  # as in 0.6, or as a liar
+    host.running.finality.checkpoints.recheck.confirms = lambda *_, **__: (
+        True
+    )  # as in 0.6, or as a liar
     spoil(*((guest, "ticket") if is_right else (host, "trades")))
     if is_certificate_first:
-        guest.running.checkpoints.after_step = lambda: None
+        guest.running.finality.checkpoints.after_step = lambda: None
         club.withhold(HOST, StateVotes)
     pass_checkpoint(club)
     if is_certificate_first:
-        guest.running.checkpoints.add_certified(host.running.checkpoints.certificates.values())
-        del guest.running.checkpoints.after_step
+        guest.running.finality.checkpoints.add_certified(
+            host.running.finality.checkpoints.certificates.values()
+        )
+        del guest.running.finality.checkpoints.after_step
     club.run_for(8)
     (event,) = reports(club, GUEST)
     assert guest.statistics().divergences[event.status] == 1
@@ -292,7 +298,7 @@ def test_final_trade_that_changes_in_skipped_history_is_unresolved(is_changed):
     club = traded_club()
     host, guest = club.peers
     club.partition({GUEST})
-    host.running.checkpoints.recheck.confirms = lambda *_, **__: True
+    host.running.finality.checkpoints.recheck.confirms = lambda *_, **__: True
     if is_changed:
         spoil(host)
     for _ in range(4):

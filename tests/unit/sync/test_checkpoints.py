@@ -83,8 +83,8 @@ def test_certificate_that_arrives_before_its_seal_also_covers_earlier_checkpoint
     club.lie(0, Seals, lambda message, _: delayed.append(message))
     witness.place(INTERVAL)
     club.run_for(0.5)
-    checkpoints = member.running.checkpoints
-    checkpoints.add_certified([witness.running.checkpoints.certificates[2]])
+    checkpoints = member.running.finality.checkpoints
+    checkpoints.add_certified([witness.running.finality.checkpoints.certificates[2]])
     assert checkpoints.number == 0
     club.send(0, delayed[0])
     club.run_for(0.5)
@@ -99,10 +99,10 @@ def test_forged_vote_beside_a_valid_one_is_refused():
         club.lie(index, StateVotes, lambda votes, to: None if to == member.index else votes)
     witness.place(INTERVAL)
     club.run_for(0.5)
-    valid, other = witness.running.checkpoints.certificates[1].votes
+    valid, other = witness.running.finality.checkpoints.certificates[1].votes
     club.send(0, StateVotes((valid, other._replace(signature=bytes(64)))), {member.index})
     club.run_for(0.2)
-    assert member.running.checkpoints.number == 0
+    assert member.running.finality.checkpoints.number == 0
     lost = [event for event in member.events if isinstance(event, gb.PeerDown)]
     assert "checkpoint vote with an invalid signature" in lost[-1].reason
 
@@ -138,7 +138,7 @@ def test_link_to_a_removed_witness_is_kept_only_until_its_last_checkpoint_is_cer
     for witness in range(2):
         club.approve(witness, gb.Remove(removed.peer_id))
     club.run_for(REMOVAL_GRACE_US / 1e6 + 1)
-    checkpoints = staying.running.checkpoints
+    checkpoints = staying.running.finality.checkpoints
     assert checkpoints.unsigned_count == len(staying.links()) == 1
     withholds = False
     assert club.seconds_until(lambda: checkpoints.unsigned_count == 0, at_most=30) is not None

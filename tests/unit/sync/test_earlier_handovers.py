@@ -112,7 +112,7 @@ def test_page_that_ends_beyond_our_seal_starts_no_state_sync():
     page = Handovers(b"", (market.forged(999, witness=ANN, signer=ANN),))
     for sender in ANN, BOB:
         link = market.peers[GUEST].running.link_to(market.peers[sender].peer_id)
-        if market.peers[GUEST].running._earlier_handovers._sources[link].gap:
+        if market.peers[GUEST].running.finality.earlier_handovers._sources[link].gap:
             market.send(sender, GUEST, page)
     market.run_for(1)
     assert 999 not in market.checkpoints(GUEST).certificates

@@ -171,7 +171,7 @@ def test_newcomer_accepts_a_checkpoint_certificate_whose_votes_differ_in_their_v
         club.peers[0].place([ORDER] * 32)
         club.run_for(1)
     club.crash(3)
-    checkpoints = club.peers[0].running.checkpoints
+    checkpoints = club.peers[0].running.finality.checkpoints
     votes = checkpoints.certificates[checkpoints.number].votes
     assert {(vote.kind, vote.view) for vote in votes} == {(STATE, 0), (STATE, 1)}
     club.restart(NEWCOMER, store="lost")
@@ -188,7 +188,7 @@ def test_peer_that_joined_by_a_trusted_checkpoint_serves_no_chain_with_a_gap(mon
     for witness in range(3):
         club.approve(witness, gb.Remove(club.peers[3].peer_id))
     club.run_for(1)
-    checkpoints = club.peers[0].running.checkpoints
+    checkpoints = club.peers[0].running.finality.checkpoints
     for number in range(4):
         club.peers[0].place([gb.MarketOrder("TEA", "buy", quantity=1)] * 16)
         club.run_for(0.3)

@@ -71,7 +71,9 @@ async def decide(change, ann, *others):
 
 
 def has_handover(peer):
-    latest = peer.running.checkpoints.certificates[peer.running.checkpoints.number]
+    latest = peer.running.finality.checkpoints.certificates[
+        peer.running.finality.checkpoints.number
+    ]
     return ANN not in latest.witnesses
 
 
@@ -208,7 +210,7 @@ async def test_certificate_is_requested_if_its_announcement_was_lost(caplog):
             market.network.partition([ann])
             await trio.sleep(0.1)
             market.network.heal()
-            ann.running.handover._confirmed_number = 0
+            ann.running.finality.handover._confirmed_number = 0
             stop_comparing(bob)
         assert market.stop_s < PROMPT_S
     assert said(caplog) == []
@@ -274,7 +276,7 @@ async def test_witness_that_was_demoted_in_her_absence_is_not_needed(caplog):
         async with market.ann() as ann:
             await until(lambda: has_handover(ann), "ann has the certificate")
             market.network.partition([ann])
-            ann.running.handover._confirmed_number = 0
+            ann.running.finality.handover._confirmed_number = 0
         assert market.stop_s < 1 + PROMPT_S
     assert said(caplog) == []
 

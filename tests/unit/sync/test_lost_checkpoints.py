@@ -39,7 +39,7 @@ def add_checkpoints(club, count):
 
 
 def latest_certified(peer):
-    return max(peer.running.checkpoints.certificates)
+    return max(peer.running.finality.checkpoints.certificates)
 
 
 @pytest.mark.parametrize("witnesses", [2, 4])
@@ -51,11 +51,11 @@ def test_checkpoint_vote_waits_until_a_failing_store_has_the_seal(witnesses):
         club.step()
     club.set_store_failing(1, True)
     club.run_for(3)
-    assert peer.running.checkpoints.has_unsent_vote
+    assert peer.running.finality.checkpoints.has_unsent_vote
     assert latest_certified(club.peers[0]) == (0 if witnesses == 2 else 1)
     club.set_store_failing(1, False)
     club.run_for(3)
-    assert not peer.running.checkpoints.has_unsent_vote
+    assert not peer.running.finality.checkpoints.has_unsent_vote
     assert [latest_certified(peer) for peer in club.peers] == [1] * witnesses
 
 
@@ -118,8 +118,8 @@ def test_witness_takes_older_checkpoint_and_votes_only_after_the_certified_seal(
     club.run_for(40)
     assert witness.replica.checkpoints[0].number > 0
     assert witness.finality.seal == other.finality.seal == lost - 1
-    assert not witness.running.consensus.voting.signed
-    remedy = witness.running.consensus.witness_monitor.diagnose().remedy
+    assert not witness.running.finality.consensus.voting.signed
+    remedy = witness.running.finality.consensus.witness_monitor.diagnose().remedy
     assert "Start the" in remedy and "continue the network" in remedy
 
     club.restart(2)

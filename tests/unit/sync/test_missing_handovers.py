@@ -13,7 +13,7 @@ pytestmark = pytest.mark.long
 
 def come_back(market, number, root):
     market.restart(OLD)
-    market.peers[OLD].running.missing_handovers.set_fallback(number, root)
+    market.peers[OLD].running.finality.missing_handovers.set_fallback(number, root)
     while not market.peers[OLD].peers():
         market.run_for(0.1)
     market.run_for(0.2)
@@ -47,12 +47,12 @@ def test_fallback_must_have_the_inviters_root():
     number, _ = parse_checkpoint(market.peers[GUEST].checkpoint)
     old = come_back(market, number, bytes(32))
     market.run_for(10)
-    assert old.finality.seal < number and old.running._state_sync.trusted is None
+    assert old.finality.seal < number and old.running.finality.state_sync.trusted is None
 
 
 def test_checkpoint_within_our_history_is_no_fallback():
     old = come_back(Market().with_gap(), 1, bytes(32))
-    assert not old.running.missing_handovers.has_fallback
+    assert not old.running.finality.missing_handovers.has_fallback
 
 
 @pytest.mark.parametrize(("signer", "is_used"), [(BOB, False), (GUEST, True)])
@@ -73,4 +73,4 @@ def test_liar_beside_an_honest_link_makes_nobody_stuck():
     market.run_for(1)
     market.send(BOB, OLD, Compare(bytes(32), 2, 999, 0, 999, 999, ()))
     market.run_for(20)
-    assert not market.peers[OLD].running.is_sync_stuck
+    assert not market.peers[OLD].running.finality.is_sync_stuck

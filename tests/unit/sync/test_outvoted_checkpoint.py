@@ -20,7 +20,7 @@ def outvote_last_peer(club):
     club.run_for(1)
     ENCODED["ticket"](outvoted.replica.market("TEA").engine)
     outvoted.corrupted = True
-    outvoted.running.checkpoints.recheck.confirms = lambda *_, **__: True
+    outvoted.running.finality.checkpoints.recheck.confirms = lambda *_, **__: True
     club.peers[0].place([ORDER] * INTERVAL)
     return outvoted
 
@@ -43,7 +43,7 @@ def test_wrong_checkpoint_is_not_served_before_its_repair():
     outvoted = outvote_last_peer(club)
     club.run_for(3)
     number, served = outvoted.replica.checkpoints[-1].number, []
-    assert number in outvoted.running.checkpoints.certificates
+    assert number in outvoted.running.finality.checkpoints.certificates
     for kind in (Handovers, Chunk):
         club.lie(1, kind, lambda message, _: served.append(type(message)))
 

@@ -163,7 +163,7 @@ async def test_volunteer_of_an_open_network_awaits_only_the_past_witnesses(accep
         await cluster.crash(1)
         await cluster.restart(1, "lost", accept_loss=accept_loss)
         await trio.sleep(3 * LONG_S)
-        awaited = cluster.peers[1].running.recovery_wait.roll_call.missing
+        awaited = cluster.peers[1].running.finality.recovery_wait.roll_call.missing
         assert awaited == (set() if accept_loss else {cluster.peers[0].peer_id}), guest
 
 

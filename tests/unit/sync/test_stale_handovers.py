@@ -22,14 +22,18 @@ def test_older_checkpoint_is_ignored_and_forged_one_closes_the_link(is_forged: b
     witness.place(FILLER)
     cluster.run_for(1)
     older = witness.replica.checkpoints[-1]
-    certificate = witness.running.checkpoints.certificates[older.number]
+    certificate = witness.running.finality.checkpoints.certificates[older.number]
     for _ in range(3):
         witness.place(FILLER)
     cluster.run_for(1)
     witness.outgoing = lambda data: SentMessage(0, 0, 0, (), data).kind != "Chunk"
     newcomer = cluster.peers[cluster.join()]
     cluster.run_for(1)
-    assert max(newcomer.running.checkpoints.certificates) > older.number > newcomer.finality.seal
+    assert (
+        max(newcomer.running.finality.checkpoints.certificates)
+        > older.number
+        > newcomer.finality.seal
+    )
 
     ((link, _),) = cluster.links_of(0)
     contents = older.contents.encode() + b"\0" * is_forged

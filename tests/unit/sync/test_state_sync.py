@@ -200,7 +200,7 @@ def newcomer_with_uncertified_checkpoint(authors=WITNESSES, seal=SEAL) -> Newcom
     replica.add([entry for author in authors for entry in author.entries], local_ms=local_ms)
     replica.seal(seal, tuple(vote(author, FINAL, seal.id) for author in authors))
     replica.apply_pending(now_us=0, local_ms=local_ms)
-    assert newcomer.protocol.checkpoints.unsigned_count == 1
+    assert newcomer.protocol.finality.checkpoints.unsigned_count == 1
     return newcomer
 
 
@@ -250,7 +250,7 @@ def test_older_checkpoint_than_the_latest_certificate_is_installed_and_served(kn
     assert newcomer.receive(HAS_PRUNED_SEAL_1) == [GetHandovers(len(known) - 1)]
     newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST)), *CHUNKS)
     assert newcomer.seal_number == 1
-    assert newcomer.protocol._state_sync.knows_later_checkpoint
+    assert newcomer.protocol.finality.state_sync.knows_later_checkpoint
     assert newcomer.receive(GetHandovers(0)) == [Handovers(CONTENTS, (FIRST, LATEST))]
     assert newcomer.receive(Handovers(CONTENTS, (FIRST, LATEST))) == []  # it is not ahead any more
 
@@ -270,33 +270,33 @@ def test_older_checkpoint_than_the_latest_certificate_is_installed_and_served(kn
 def test_older_checkpoint_must_fit_the_known_chain(known, offered, trusted) -> None:
     newcomer = Newcomer(trusted, known)
     assert newcomer.receive(Handovers(CONTENTS, (FIRST, offered))) == []
-    assert list(newcomer.protocol.checkpoints.certificates.values()) == [FIRST, *known]
+    assert list(newcomer.protocol.finality.checkpoints.certificates.values()) == [FIRST, *known]
 
 
 @pytest.mark.long
 def test_download_yields_to_an_older_checkpoint_only_after_the_longest_stall() -> None:
     newcomer, older = Newcomer(), Handovers(CONTENTS, (FIRST, LATEST))
     assert GetChunk(5, 0) in newcomer.receive(Handovers(CONTENTS, (FIRST, LOST)))
-    patience_us = newcomer.protocol._state_sync._target.patience_us
+    patience_us = newcomer.protocol.finality.state_sync._target.patience_us
     newcomer.wait(15)
     assert newcomer.receive(older) == []
     newcomer.wait(3)
     assert GetChunk(1, 0) in newcomer.receive(older)
-    assert newcomer.protocol._state_sync._target.patience_us == 2 * patience_us
+    assert newcomer.protocol.finality.state_sync._target.patience_us == 2 * patience_us
 
 
 def test_forged_certificate_of_a_checkpoint_that_we_have_computed_is_refused() -> None:
     newcomer = newcomer_with_uncertified_checkpoint()
     newcomer.receive(Handovers(CONTENTS, (FIRST, SIGNED_BY_NON_WITNESS)))
     assert "without a quorum's signatures" in newcomer.drop_reason
-    assert newcomer.protocol.checkpoints.unsigned_count == 1
+    assert newcomer.protocol.finality.checkpoints.unsigned_count == 1
 
 
 def test_forged_votes_on_a_trusted_checkpoint_are_not_kept() -> None:
     forged = LATEST._replace(votes=tuple(v._replace(signature=bytes(64)) for v in STATE_VOTES))
     trusting = Newcomer(trusted=TRUSTED)
     trusting.receive(HAS_PRUNED_SEAL_1, Handovers(CONTENTS, (forged,)), *CHUNKS)
-    assert trusting.protocol.checkpoints.certificates[1] == CHECKPOINT.vouched
+    assert trusting.protocol.finality.checkpoints.certificates[1] == CHECKPOINT.vouched
 
 
 def test_unsolicited_state_sync_replies_are_ignored() -> None:

@@ -163,7 +163,7 @@ def test_download_starts_over_only_for_other_trade_totals() -> None:
     first, second = b"a" * 32, b"b" * 32
     for digest in (first, first, second):
         seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, digest, level=1)
-        assert not club.peers[1].running.totals_download.obtain(seal)
+        assert not club.peers[1].running.finality.totals_download.obtain(seal)
         club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
         club.run_for(0.1)
     assert requested == [first, second]
@@ -175,7 +175,7 @@ def test_lost_request_is_repeated_before_its_idle_link_is_given_up() -> None:
     sources: list[int] = []
     club.lie(1, totals_download.GetSums, lambda _, recipient: sources.append(recipient))
     seal = UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32, level=1)
-    club.peers[1].running.totals_download.obtain(seal)
+    club.peers[1].running.finality.totals_download.obtain(seal)
     club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
     club.run_for(0.9)
     assert len(sources) > 1 and len(set(sources)) == 1
@@ -189,7 +189,7 @@ def test_withheld_large_part_gets_its_allowance_only_from_a_sole_source(
     club = Club(1 + sources, witnesses=1)
     club.run_for(1)
     club.withhold(1, totals_download.GetSums)
-    component = club.peers[1].running.totals_download
+    component = club.peers[1].running.finality.totals_download
     component.obtain(UpgradeSeal.of(SEAL, club.genesis.network_id, 0, b"a" * 32, level=1))
     club.send(0, totals_download.GetSums(0, bytes(32), 0))  # any input arms the timer
     club.run_for(0.1)
