@@ -31,6 +31,7 @@ from gossipbook.receipts import OrderResult, Receipt
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.listing import Listing, ListMarket
 from gossipbook.replica.market_history import MarketHistory
+from gossipbook.replica.sealed_replica import as_sealed
 
 if TYPE_CHECKING:
     from gossipbook.peer_view import Order, PeerView
@@ -55,10 +56,14 @@ class FinalView:
         return None
 
     def listings(self) -> list[Listing]:
-        return pending_listings(self._peer._current_replica(), self._peer._own_approvals())
+        return pending_listings(
+            as_sealed(self._peer._current_replica()), self._peer._own_approvals()
+        )
 
     def why_pending(self, listing: Listing) -> str:
-        return why_pending(listing, self._peer._current_replica(), self._peer._own_approvals())
+        return why_pending(
+            listing, as_sealed(self._peer._current_replica()), self._peer._own_approvals()
+        )
 
     def approval(self, change: Approvable, *, force: bool) -> bytes:
         """Return ``encode_approval`` of a change, for the current books."""
@@ -87,7 +92,7 @@ class FinalView:
             raise UsageError("give author= for one key or member= for all its keys, but not both")
         if since is not None:
             query = replace(query, position=unpack_position(since)[0])
-        snapshot = self._peer._current_replica(final=True).queries.ledger(market)
+        snapshot = as_sealed(self._peer._current_replica(final=True)).queries.ledger(market)
         if member is None:
             return Reading(snapshot, replace(query, keys=(author,) if author else ()))
         reading = Reading(snapshot, replace(query, keys=self._peer.keys_of(member)))
@@ -149,7 +154,7 @@ class FinalView:
         """Return a ledger search for each market in which the results of one entry lack fills.
         Call it directly after ``results_of``, before more history is pruned.
         """
-        replica = self._peer.replica
+        replica = as_sealed(self._peer.replica)
         _, author, seq, _ = results[0].receipt.order_id
         if not replica.checkpoints[-1].covers(author, seq):
             return []  # history is pruned only up to a checkpoint

@@ -24,6 +24,7 @@ from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.sealed_replica import as_sealed
 
 WITNESS = "witness"
 SETTINGS: dict[str, Any] = {
@@ -75,7 +76,7 @@ async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
         network.transport("gateway").open(genesis, keypair_of("gateway")) as gateway,
         trio.open_nursery() as nursery,
     ):
-        link, replica = await gateway.dial(WITNESS.encode(), None), peer.replica
+        link, replica = await gateway.dial(WITNESS.encode(), None), as_sealed(peer.replica)
         nursery.start_soon(_discard, link)
         bursts, bursts_left = _bursts(genesis, settings, seed), BURSTS // 2
         while bursts_left:

@@ -34,6 +34,7 @@ from bench.worlds._requests import (
     wait_until_converged,
 )
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.sealed_replica import as_sealed
 
 SETTINGS: dict[str, Any] = {
     "peers": 4,
@@ -207,7 +208,7 @@ async def since_checkpoint(peer: gb.Peer) -> Answer:
     """Wait until all orders are final and the latest checkpoint is certified, then return the
     number of commands after that checkpoint.
     """
-    replica, checkpoints = peer.replica, peer._final_view.finality.checkpoints
+    replica, checkpoints = as_sealed(peer.replica), peer._final_view.finality.checkpoints
     while (
         replica.oldest_unsealed_ms() is not None
         or checkpoints.number < replica.checkpoints[-1].number

@@ -20,7 +20,8 @@ from typing import NamedTuple
 
 from gossipbook.approvals.approval_requests import ApprovalRequests
 from gossipbook.approvals.own_approvals import OwnApprovals, approved_in
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Submit
 from gossipbook.replica.approval_payload import Payload, SignedListing, Withdrawal, decode_approval
 from gossipbook.replica.revisions.market_change import MarketChange
@@ -38,7 +39,7 @@ class _Held(NamedTuple):
     given_us: int
 
 
-class HeldAnswers(Component):
+class HeldAnswers(FinalityComponent):
     """The answers that callers have given, and that are not signed yet."""
 
     def __init__(

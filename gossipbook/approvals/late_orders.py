@@ -17,7 +17,8 @@ store, and merely opening that copy must not fork his key.
 
 from bisect import bisect_right
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Submit
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
@@ -33,7 +34,7 @@ RETRY_US = 10_000_000
 """The pause before a marker that the store or the clock has refused is submitted again."""
 
 
-class LateOrders(Component):
+class LateOrders(FinalityComponent):
     """Signs this peer's close markers, and reads those of the other members."""
 
     def __init__(

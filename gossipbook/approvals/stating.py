@@ -22,11 +22,11 @@ from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.replica.approval_payload import decode_statements, encode_statements
 from gossipbook.replica.member_changes import MemberChange, Remove, Replace
 from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
 
 
-def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]) -> bytes:
+def name_approval(change: Name, replica: SealedReplica, founders: Mapping[PeerId, str]) -> bytes:
     """Return the approval of a name. ``founders`` are the names in the genesis. Raises UsageError.
 
     To approve the present name again withdraws the witness's proposal of another one.
@@ -47,7 +47,7 @@ def name_approval(change: Name, replica: Replica, founders: Mapping[PeerId, str]
     return _proposal(roster, Kind.PROPOSED_NAME, key, name.encode())
 
 
-def succession_approval(change: MemberChange, replica: Replica) -> bytes | None:
+def succession_approval(change: MemberChange, replica: SealedReplica) -> bytes | None:
     """Return the approval that states the successor of a retired key (``Replace``), or that it has
     none (``Remove``). It passes no funds.
 
@@ -86,7 +86,7 @@ def require_supersedes(approval: bytes, unsealed: Sequence[Statement]) -> None:
                 )
 
 
-def roster_warning(change: MemberChange, replica: Replica) -> str:
+def roster_warning(change: MemberChange, replica: SealedReplica) -> str:
     """Return the sentences to add to the refusal of a change whose new witness is not linked, if no
     other witness could teach it the roster. A linked one has learned it like any peer.
     """

@@ -17,7 +17,8 @@ be voting. Any other peer must meet these conditions instead:
 """
 
 from gossipbook.consensus.eligibility import Eligibility, Standing
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Warn
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.log.clock import MAX_CORRECTION_US
@@ -31,7 +32,7 @@ MAX_SKEW_US = MAX_CORRECTION_US // 2
 """The error of a usable clock. Any two of those can agree on the time without a third."""
 
 
-class Fitness(Component):
+class Fitness(FinalityComponent):
     """The one test of whether this peer can do a witness's work."""
 
     def __init__(

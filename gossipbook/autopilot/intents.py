@@ -42,7 +42,8 @@ from gossipbook.approvals.own_approvals import Outcome, OwnApprovals, approved_i
 from gossipbook.autopilot.requests import FRESH_MS
 from gossipbook.errors import UsageError
 from gossipbook.framework.apply_scheduler import ApplyScheduler
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Warn
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
@@ -56,8 +57,8 @@ from gossipbook.replica.approval_payload import (
 )
 from gossipbook.replica.member_changes import MemberChange, Replace, new_key
 from gossipbook.replica.names.roster import NO_SUCCESSOR
-from gossipbook.replica.replica import Replica
 from gossipbook.replica.revisions.market_change import MarketChange
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.statements import Kind, Statement
 
 ANSWER_US = 1_500_000
@@ -100,7 +101,7 @@ class Intent:
     unanswered_us: int | None = None
     """Since when our latest entry has been sealed, without a witness holding the change."""
 
-    def is_reached(self, replica: Replica) -> bool:
+    def is_reached(self, replica: SealedReplica) -> bool:
         """Return whether the change has been made. If rivals retire one key in the same seal, the
         roster may name a successor that was not admitted, so the membership decides.
         """
@@ -121,7 +122,7 @@ class Intent:
             self.is_awaited = False
 
 
-class Intents(Component):
+class Intents(FinalityComponent):
     """The open intents of this peer's user, oldest first."""
 
     def __init__(

@@ -26,7 +26,8 @@ from typing import NamedTuple
 
 from gossipbook.autopilot.policy import GRACE_US, LAST_TURN, MAX_SEATS, Seat, View
 from gossipbook.autopilot.ranking import MAX_REMEMBERED_KEYS, Ranking
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.identity import PeerId
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
@@ -51,7 +52,7 @@ class _LostSeats(NamedTuple):
     latest_us: int
 
 
-class Presence(Component):
+class Presence(FinalityComponent):
     """Tracks since when each linked peer has volunteered, and each witness has been silent."""
 
     def __init__(self, context: Context, *, peering: Peering, ranking: Ranking) -> None:

@@ -33,7 +33,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 
 from gossipbook.autopilot.policy import GRACE_US
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import PUBLIC, Dial, LinkUp
 from gossipbook.identity import PeerId
 from gossipbook.overlay.link import Link
@@ -69,7 +70,7 @@ class _Tenure:
     next_yield_us: int = 0
 
 
-class Ranking(Component):
+class Ranking(FinalityComponent):
     """Tracks the tenures of this peer and the linked ones, and orders them."""
 
     def __init__(self, context: Context, *, peering: Peering, past: PastWitnesses) -> None:

@@ -34,7 +34,8 @@ from gossipbook.approvals.goals import may_be_requested
 from gossipbook.approvals.own_approvals import OwnApprovals, approved_in
 from gossipbook.errors import UsageError
 from gossipbook.framework.apply_scheduler import ApplyScheduler
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import Entry
@@ -69,7 +70,7 @@ class _Request(NamedTuple):
     payload: Payload
 
 
-class Requests(Component):
+class Requests(FinalityComponent):
     """Reads the requests in each seal, and signs them at a witness."""
 
     def __init__(

@@ -32,7 +32,8 @@ from collections.abc import Callable
 from enum import Enum, auto
 
 from gossipbook.framework.claims import CLAIM_PAUSE_US
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.genesis import HALTED, Genesis, ms_at
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.log.clock import hlc_at
@@ -75,7 +76,7 @@ class Presence(Enum):
     BACK = auto()
 
 
-class Absence(Component):
+class Absence(FinalityComponent):
     """Decides whether a sole witness may draft a seal, what that may cover, and its time."""
 
     def __init__(

@@ -9,15 +9,16 @@ parent. A peer that receives one answers with its own latest seal, which gives t
 """
 
 from gossipbook.errors import ProtocolViolation
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
 from gossipbook.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import LinkId
 from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 
 
-class ChainSplits(Component):
+class ChainSplits(FinalityComponent):
     """The links that are on another chain of seals than this peer."""
 
     def __init__(self, context: Context, *, peering: Peering) -> None:

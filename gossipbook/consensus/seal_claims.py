@@ -13,13 +13,14 @@ votes. The claim of a witness needs no record, because no seal is decided withou
 """
 
 from gossipbook.framework.claims import ClaimTimer
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.overlay.peering import Peering
 from gossipbook.replica.recovery_mark import has_seal_claim
 from gossipbook.replica.stored import StoredState
 
 
-class SealClaims(Component):
+class SealClaims(FinalityComponent):
     """Tracks the later seals that links have claimed or proven, and how long they have taken."""
 
     def __init__(self, context: Context, *, peering: Peering) -> None:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from gossipbook.errors import UsageError
 from gossipbook.identity import Keypair, PeerId, short, verify
 from gossipbook.log.seal import FINAL, NO_SEAL, SealId, Vote
-from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED as LAST_WORD_SIGNED
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED
 from gossipbook.replica.stored import StoredState
 
 if TYPE_CHECKING:

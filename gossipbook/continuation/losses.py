@@ -32,7 +32,11 @@ class Losses:
     @staticmethod
     def of(replica: Replica, *, first_seal: int) -> "Losses":
         """Return the losses of a replica of the old network, after any closing seals."""
-        heads = {author: replica.head(author) for author in replica.unsealed_authors()}
+        heads = {
+            author: replica.head(author)
+            for author, log in replica.logs.items()
+            if log.length > log.sealed_length
+        }
         doubtful_count = 0
         if replica.has_witnesses:
             doubtful_count = replica.trade_count() - replica.final_trade_count()

@@ -1,13 +1,13 @@
-"""Seals the history of a replica that packs, without decoding it all at once.
+"""Ends a network without witnesses: gives it the sealed history that a continuation starts from.
 
-The seal that ends a network without witnesses changes no outcome, and a checkpoint follows it. That
-checkpoint has only the books, the heads of the logs, and a summary. So it is derived from the
-packed history, and the replica goes on from it as if it had committed the seal::
+The seal that ends such a network changes no outcome, and a checkpoint follows it. That checkpoint
+has only the books, the heads of the logs, and a summary. So it is derived from the packed history,
+without decoding it all at once, and an ``EndingReplica`` goes on as if it had committed the seal::
 
     segment | segment | live engine     -->     checkpoint 1 | entries that are not due yet
 
-The result must equal that of ``Replica.seal`` and ``Checkpointer.make`` byte for byte, since it
-decides the id of the next network.
+The result must equal that of ``SealedReplica.seal`` and ``Checkpointer.make`` byte for byte, since
+it decides the id of the next network.
 """
 
 from collections.abc import Iterator
@@ -18,32 +18,62 @@ from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.events import OrderStatus
 from gossipbook.book.level import Key
 from gossipbook.identity import PeerId
+from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import Seal
+from gossipbook.log_ids import LogId
 from gossipbook.replica.calls import SealedCalls, calls_in
 from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, root_of
 from gossipbook.replica.history.pruned import MAX_CLOSED
 from gossipbook.replica.packed.history import PackedHistory
+from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.sealed import CheckpointInterval
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.util.progress import Progress, tracked
 
 SPARE_CALLS = 4_096
 """The number of calls by which the index may outgrow twice what its last pruning has left."""
 
 
-def seal_packed(seal: Seal, replica: Replica, progress: Progress | None) -> bool:
-    """Take a replica that packs to the checkpoint after its first ``seal``, which must be undated,
-    and cover exactly its applied entries. Return False, and change nothing, if the history is too
-    short for a checkpoint.
+class EndingReplica(SealedReplica):
+    """A replica with sealed history for a network without witnesses, whose operators seal it."""
+
+    def may_write(self, author: LogId) -> bool:
+        """A key may still have several logs."""
+        return Replica.may_write(self, author)
+
+    def forked_authors(self) -> list[LogId]:
+        """A fork still ends only one log, and leaves its key open."""
+        return []
+
+    def take_over(self, packed: PackedReplica, checkpoint: Checkpoint) -> None:
+        """Start from a checkpoint of a packed replica's logs, and decode all later entries."""
+        begins, local_ms = checkpoint.begins, packed.delivery.local_ms
+        entries = [
+            entry
+            for author, log in packed.logs.items()
+            for entry in log.stream(begins.get(author, LogBegin()).length)
+        ]
+        self.clock = packed.clock
+        self._reset_to(checkpoint)
+        self.add_history(entries, packed.proofs(), local_ms=local_ms)
+        self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
+
+
+def sealable(packed: PackedReplica, seal: Seal, progress: Progress | None) -> EndingReplica:
+    """Return a replica with the same entries, at the checkpoint after the first ``seal``. That must
+    be undated, and cover exactly the applied entries. If the history is too short for a checkpoint,
+    the replica has yet to commit the seal.
     """
-    if not _is_checkpoint_due_after(seal, replica):
-        return False
-    checkpoint = _checkpoint_after(seal, replica, progress)
-    markets = packed_markets(replica, is_sealed=True)
-    replica.pruned_history.advance(seal.number, markets, replica.genesis)
-    replica.stop_packing(checkpoint)
-    return True
+    ending = EndingReplica(packed.genesis, packed.settings, owner=packed.owner)
+    checkpoint = packed.checkpoints[0]
+    if seal.logs and _is_checkpoint_due_after(seal, packed):
+        checkpoint = _checkpoint_after(seal, packed, progress)
+        markets = packed_markets(packed, is_sealed=True)
+        ending.pruned_history.advance(seal.number, markets, packed.genesis)
+    ending.take_over(packed, checkpoint)
+    return ending
 
 
 def _is_checkpoint_due_after(seal: Seal, replica: Replica) -> bool:

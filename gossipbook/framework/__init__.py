@@ -7,7 +7,8 @@ shared outbox; ``protocol/machine.py`` combines the components into one state ma
 Modules, in reading order::
 
     inputs and outputs    interface.py, events.py, timers.py, outbox.py
-    a component           component.py, config.py, sole_witness.py
+    a component           component.py, config.py
+    with witnesses        finality_component.py, sole_witness.py
     distrusting peers     decoding.py, claims.py
     batching shared work  write_queue.py, stored_clock.py, apply_scheduler.py
 """

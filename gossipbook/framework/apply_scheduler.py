@@ -84,7 +84,7 @@ class ApplyScheduler(Component):
     def _apply(self, *, at_once: bool, with_tail: bool) -> None:
         replica, outbox = self._replica, self._outbox
         self._applied_us = outbox.now_us
-        early_count = replica.waiting_tail.command_count if with_tail else 0
+        early_count = replica.tail_command_count if with_tail else 0
         for update in replica.apply_pending(
             now_us=outbox.now_us, local_ms=outbox.local_ms, at_once=at_once, with_tail=with_tail
         ):
@@ -197,7 +197,7 @@ class ApplyScheduler(Component):
     def _tail_due_us(self) -> int | None:
         """Return when to match the entries that wait for their seals; None if there are none."""
         replica, config, now_us = self._replica, self._config, self._outbox.now_us
-        command_count = replica.waiting_tail.command_count
+        command_count = replica.tail_command_count
         if not command_count:
             return None
         if self._awaited_seal != replica.sealed.number + 1:

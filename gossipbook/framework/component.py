@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.outbox import Outbox
-from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
@@ -34,4 +33,3 @@ class Component:
         self._config = context.config
         self._outbox = context.outbox
         self._random = context.random
-        self._sole_witness = SoleWitness(context.own_id, context.replica)

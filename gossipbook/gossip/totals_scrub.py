@@ -4,8 +4,9 @@ Peers compare their books (``divergence.py``), but not the totals of the trades 
 checkpoint. So each peer checks those against its own checkpoint, whenever a link reports its books.
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
 from gossipbook.framework.events import Divergence
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.gossip.divergence import Divergences
 
 SCRUB_US = 1_000_000
@@ -15,7 +16,7 @@ for their encoded size. That is 256 accounts a second, as in the scrub of the bo
 """
 
 
-class TotalsScrub(Component):
+class TotalsScrub(FinalityComponent):
     """Checks and repairs the part of the positions that precedes the latest checkpoint."""
 
     def __init__(self, context: Context, *, divergences: Divergences) -> None:

@@ -19,8 +19,8 @@ These rules come before those of ``targets.py``:
 from collections.abc import Iterable
 
 from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import LinkId
-from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.targets import PUSH, ChooseTargets, Targets
 from gossipbook.gossip.turns import Wait
@@ -41,7 +41,7 @@ RELIES_ON_HUB = StatusFlag.DIRECT_SEALS | StatusFlag.ONE_LINK
 """A peer with either flag expects its entries from the sole witness, and not from other links."""
 
 
-class WitnessTargets(Targets):
+class WitnessTargets(Targets, FinalityComponent):
     """Always pushes our entries to the witnesses, and skips the links that a witness serves."""
 
     def __init__(
@@ -56,7 +56,6 @@ class WitnessTargets(Targets):
         super().__init__(
             context, peering=peering, pings=pings, fetching=fetching, choose_targets=choose_targets
         )
-        self._sole_witness = SoleWitness(context.own_id, context.replica)
 
     @property
     def is_hub(self) -> bool:

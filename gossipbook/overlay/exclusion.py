@@ -9,9 +9,9 @@ Refusals never stop a sole witness. It is warned, since they are its only sign o
 which the other side does not know its key. One lying member can cause that warning.
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Address, NotAdmitted, Warn, shown
-from gossipbook.framework.sole_witness import SoleWitness
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.util.limits import drop_oldest
@@ -30,13 +30,12 @@ WITNESS_REFUSED = (
 )
 
 
-class Exclusion(Component):
+class Exclusion(FinalityComponent):
     """Collects the refusals since our last link, and decides whether they indicate a removal."""
 
     def __init__(self, context: Context, *, peering: Peering) -> None:
         super().__init__(context)
         self._peering = peering
-        self._sole_witness = SoleWitness(context.own_id, context.replica)
         self._first_refused_us: dict[Address, int] = {}
         self._refusing: set[Address] = set()  # for at least ``REFUSED_FOR_US``
         self._has_warned = False

@@ -18,6 +18,7 @@ from gossipbook.overlay.policy import Policy
 from gossipbook.overlay.status_flags import NO_MESH
 from gossipbook.overlay.witness_access import WitnessAccess
 from gossipbook.overlay.witness_time import WitnessClockSync
+from gossipbook.replica.sealed_replica import as_sealed
 
 
 class WitnessPolicy(Policy):
@@ -26,7 +27,7 @@ class WitnessPolicy(Policy):
     def __init__(self, context: Context, *, is_volunteer: bool) -> None:
         super().__init__(context)
         self._own_id = context.own_id
-        self._replica = context.replica
+        self._replica = as_sealed(context.replica)
         self._sole_witness = SoleWitness(context.own_id, context.replica)
         self._is_volunteer = is_volunteer
         self.access: WitnessAccess = WitnessAccess(context)

@@ -28,7 +28,8 @@ from gossipbook.peer.driver import Driver
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.stored import PagedState, StoredState, restored_for_peer
+from gossipbook.replica.restoring import restored_for_peer
+from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.storage.interface import OpenStore, Store, abilities_of
 from gossipbook.storage.memory import MemoryStore
 from gossipbook.util.clocks import is_virtual_time

@@ -48,6 +48,7 @@ from gossipbook.protocol.codec import NO_CHANGE, Rule, one_token
 from gossipbook.protocol.messages import CODEC
 from gossipbook.protocol.wiring import Components, Setup
 from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.replica.stored import StoredState
 from gossipbook.signing.backpressure import Pressure, SealBackpressure
 from gossipbook.signing.fair_share import FloodWatch
@@ -93,7 +94,7 @@ class Finality:
     ) -> None:
         """The options are those of ``GossipProtocol``."""
         self.codec = CODEC
-        self.replica = setup.replica
+        self.replica = as_sealed(setup.replica)
         self._context = context = setup.context(CODEC)
         policy = WitnessPolicy(context, is_volunteer=autopilot)
         self.market = market = Components(setup, context, policy, WitnessTargets)

@@ -8,10 +8,10 @@ replica prunes it::
     ... all final ...   | resting orders, then new commands
 
 A market without commands since the last checkpoint, such as a closed one, keeps its engine. A
-network without witnesses has this kind of history only where no peer runs, as in a continuation.
+network without witnesses has this kind of history only while a continuation ends it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeGuard, TypeVar
 
@@ -21,6 +21,7 @@ from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import Book
+from gossipbook.book.reports import Reports
 from gossipbook.book.rollbacks import with_reason
 from gossipbook.genesis import Funds
 from gossipbook.identity import PeerId
@@ -31,7 +32,7 @@ from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import MarketReplica, Update, events_of
 from gossipbook.replica.market_history import MarketHistory
-from gossipbook.replica.retained import Retired, RetiredEngines
+from gossipbook.replica.retained import RetainedHistory
 from gossipbook.replica.revisions.market_table import MarketTable
 
 INDEX_BATCH_COMMANDS = 128
@@ -40,6 +41,50 @@ of this peer's orders. A checkpoint processes any incomplete batch.
 """
 
 T = TypeVar("T")
+
+
+class Retired(NamedTuple):
+    """A matching engine that was replaced at a checkpoint, kept so that its history is readable."""
+
+    until: int
+    """The number of the checkpoint at which the engine was replaced."""
+    engine: MatchingEngine
+    offset: int
+    """What to add to a command's index in the engine to get its index in the market's history."""
+
+
+class RetiredEngines(RetainedHistory):
+    """The history of a market with checkpoints. ``retired`` is oldest first."""
+
+    def __init__(self, live: MarketReplica, retired: Sequence[Retired]) -> None:
+        super().__init__(live)
+        self._engines = [engine for _, engine, _ in retired]
+
+    @property
+    def pruned_count(self) -> int:
+        oldest = self._engines[0] if self._engines else self._live.engine
+        return oldest.offset + oldest.first_position
+
+    def _parts(self) -> Sequence[Reports]:
+        return self._engines
+
+    def _parts_with_command(self, key: Key) -> Sequence[Reports]:
+        return [*self._engines, self._live.engine]
+
+    def _parts_with_trades(self, author: PeerId | None, start: int) -> Iterable[Reports]:
+        return reversed(self._engines)
+
+    def closed_status(self, key: Key) -> OrderStatus | None:
+        for engine in reversed(self._engines):
+            if (status := engine.order(key)) is not None:
+                return status
+        return None
+
+    def closed_by(
+        self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int
+    ) -> list[OrderStatus]:
+        older = [order for engine in self._engines for order in engine.closed_by(author, last)]
+        return older + self._live.engine.closed_by(author, last, now_ms, final_ms)
 
 
 class EmittedEvents(NamedTuple):

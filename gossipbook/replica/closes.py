@@ -19,10 +19,10 @@ from typing import NamedTuple
 
 from gossipbook.genesis import HALTED, ms_at
 from gossipbook.log.seal import MAX_BACKDATING_MS
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 
 
-def is_halted_for_good(symbol: str, replica: Replica) -> bool:
+def is_halted_for_good(symbol: str, replica: SealedReplica) -> bool:
     """Return whether a patient market's halt is sealed. No later seal can change its trades, so
     even a peer that is offline has them all.
     """
@@ -39,7 +39,7 @@ class _End(NamedTuple):
 class CloseWatch:
     """Follows one market from its present revision on, until a close."""
 
-    def __init__(self, replica: Replica, symbol: str) -> None:
+    def __init__(self, replica: SealedReplica, symbol: str) -> None:
         self._replica = replica
         self._symbol = symbol
         self._next_revision = len(replica.genesis.revisions)
@@ -106,7 +106,7 @@ class CloseWatch:
         return 0 < self._closes_ms <= passed_ms
 
 
-def halted_orders_expire_ms(replica: Replica) -> int | None:
+def halted_orders_expire_ms(replica: SealedReplica) -> int | None:
     """Return the latest time at which a closed market awaits an expiry that is not final yet."""
     final_ms = replica.sealed.not_before_ms
     closed = [market for market in replica.genesis.markets if 0 < market._deadline_ms <= final_ms]
@@ -114,7 +114,7 @@ def halted_orders_expire_ms(replica: Replica) -> int | None:
     return max(filter(None, expiries), default=None)
 
 
-def is_all_patient(replica: Replica) -> bool:
+def is_all_patient(replica: SealedReplica) -> bool:
     """Return whether the network has a patient market, and every other one has closed."""
     markets, final_ms = replica.genesis.markets, replica.sealed.not_before_ms
     others = [market for market in markets if not market.patient]

@@ -23,7 +23,7 @@ def unsealed_bytes(replica: Replica) -> int:
     """Return the approximate memory of the unsealed entries, which without witnesses are all. The
     cost is proportional to the number of logs and markets.
     """
-    total = COMMAND_BYTES * replica.waiting_tail.command_count
+    total = COMMAND_BYTES * replica.tail_command_count
     for listed in replica.genesis.markets:
         market = replica.market(listed.symbol)
         total += COMMAND_BYTES * (market.engine.position - market.final_position)

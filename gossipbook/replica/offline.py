@@ -12,7 +12,8 @@ from gossipbook.log.entry import Entry
 from gossipbook.log.pages import PagedEntries
 from gossipbook.log_ids import LogId
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.stored import PagedState, StoredState, restored
+from gossipbook.replica.restoring import restored
+from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.util.progress import Progress, stage
 
 
@@ -22,16 +23,13 @@ def replayed(
     *,
     local_ms: int,
     owner: PeerId,
-    packs: bool,
     progress: Progress | None = None,
 ) -> Replica:
-    """Rebuild the replica, and apply all entries that are due at ``local_ms``. ``packs`` is as for
-    ``Replica``. The content stays as it is.
+    """Rebuild the replica, and apply all entries that are due at ``local_ms``. The content stays as
+    it is.
     """
     with stage(progress, "replaying the orders"):
-        if isinstance(stored, PagedState) and not packs:
-            stored = _unpacked(genesis, stored)
-        replica = restored(genesis, stored, local_ms=local_ms, owner=owner, packs=packs)
+        replica = restored(genesis, stored, local_ms=local_ms, owner=owner)
         replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
     return replica
 
@@ -57,7 +55,10 @@ def stored_count(stored: StoredState) -> int:
     return len(stored.entries) + sum(prefix.pages[-1].end for prefix in prefixes if prefix.pages)
 
 
-def _unpacked(genesis: Genesis, stored: PagedState) -> StoredState:
+def unpacked(genesis: Genesis, stored: StoredState) -> StoredState:
+    """Return the same content with all its entries decoded."""
+    if not isinstance(stored, PagedState):
+        return stored
     whole = StoredState(**{part.name: getattr(stored, part.name) for part in fields(StoredState)})
     whole.entries = [*stored_entries(genesis, stored)]
     return whole

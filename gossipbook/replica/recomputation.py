@@ -12,7 +12,7 @@ from dataclasses import replace
 from gossipbook.log.seal import FinalSeal
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.replica.divergence.cuts import Cuts
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 
 ENTRY_COST_COMMANDS = 4
 """To replay an entry or a seal takes about as long as to match this many commands."""
@@ -21,12 +21,14 @@ ENTRY_COST_COMMANDS = 4
 class Recomputation:
     """A replay of the live replica's history, one checkpoint interval at a time."""
 
-    def __init__(self, live: Replica, start: Checkpoint) -> None:
+    def __init__(self, live: SealedReplica, start: Checkpoint) -> None:
         self.checkpoint = start
         """The live replica's checkpoint that the replay has reached, or is heading for."""
         self._live = live
         stored = replace(live.checkpointer.to_store(start))  # without its cached values
-        self._second = Replica(live.genesis, live.settings, stored, live.pruned_history.owner)
+        self._second = SealedReplica(
+            live.genesis, live.settings, owner=live.owner, checkpoint=stored
+        )
         self._second.cuts = Cuts(_markets=(), _settings=live.settings)  # nobody compares its books
         self._finals: deque[FinalSeal] = deque()
 

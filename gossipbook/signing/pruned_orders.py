@@ -19,7 +19,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, is_same_log, located
 from gossipbook.replica.calls import Call
 from gossipbook.replica.checkpoint import Checkpoint, RestingTerms, resting_orders
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.signing.idempotency import OwnCalls, expiry_matches
 from gossipbook.signing.round_cap import has_had_close, may_have_been_capped
 
@@ -37,7 +37,9 @@ class PrunedCalls(OwnCalls):
     inherited several calls with one id.
     """
 
-    def __init__(self, replica: Replica, author: PeerId) -> None:
+    _replica: SealedReplica
+
+    def __init__(self, replica: SealedReplica, author: PeerId) -> None:
         super().__init__(replica, author)
         self._since: Checkpoint | None = None
         self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
@@ -95,7 +97,7 @@ class PrunedCalls(OwnCalls):
 class PrunedOrders:
     """One author's orders at a replica's oldest retained checkpoint."""
 
-    def __init__(self, replica: Replica, author: PeerId) -> None:
+    def __init__(self, replica: SealedReplica, author: PeerId) -> None:
         checkpoint = replica.checkpoints[0]
         self._log_head = checkpoint.begins[author]
         self._has_further_logs = checkpoint.ended_logs.has_key(author)

@@ -4,7 +4,8 @@ They accept links from unknown keys, since the witness's member list may be outd
 newcomer's submissions wait longer, since the witness admits nobody meanwhile.
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.overlay.link import Link
 from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.status_flags import StatusFlag
@@ -16,7 +17,7 @@ ADMISSION_SLACK_US = 3 * RECOVERY_WAIT_US
 """The further time for a newcomer's submission."""
 
 
-class RecoveryWatch(Component, Obstacle):
+class RecoveryWatch(FinalityComponent, Obstacle):
     """Follows the flag ``LOST_VOTES`` in the sole witness's pings."""
 
     def __init__(self, context: Context, *, peering: Peering, access: WitnessAccess) -> None:

@@ -30,7 +30,8 @@ With ``accept_loss``, nobody is awaited. The timed wait (``recovery_wait.py``) r
 from collections.abc import Callable
 
 from gossipbook.framework.claims import CLAIM_TIMEOUT_US, ClaimTimer
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.sole_witness import MAX_HUB_MEMBERS
 from gossipbook.gossip.components import Gossip
 from gossipbook.identity import PeerId, short
@@ -59,7 +60,7 @@ AWAITS_WITNESS = (
 MAX_NAMES_IN_NOTICE = 10
 
 
-class RollCall(Component):
+class RollCall(FinalityComponent):
     """Tracks who has been heard. Only a volunteer has ``past_witnesses``."""
 
     def __init__(

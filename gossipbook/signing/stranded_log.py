@@ -5,7 +5,8 @@ chain was then abandoned. The entry is never delivered, and neither is any later
 warning can tell the user why the orders do not become final.
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Warn
 from gossipbook.identity import short
 from gossipbook.log_ids import key_of_log
@@ -18,7 +19,7 @@ STRANDED = (
 )
 
 
-class StrandedLog(Component):
+class StrandedLog(FinalityComponent):
     """Warns once if our log is stranded."""
 
     def __init__(self, context: Context, *, pings: Pings, access: Access) -> None:

@@ -9,7 +9,8 @@ lasting effect: it limits the rate to a third. Each attempt to regain the rate d
 again, so the author first waits for longer than its flood has already lasted.
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Warn
 from gossipbook.overlay.peering import Peering
 from gossipbook.overlay.status_flags import StatusFlag
@@ -32,7 +33,7 @@ THROTTLED = (
 )
 
 
-class Throttle(Component):
+class Throttle(FinalityComponent):
     """At an author: limits the rate of its entries, once the sole witness has asked for that."""
 
     def __init__(self, context: Context, *, peering: Peering, flood_watch: FloodWatch) -> None:

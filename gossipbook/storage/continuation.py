@@ -22,6 +22,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.replica.names.roster import Roster
 from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED, LAST_WORD_SIGNED_VOTES_LOST
+from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
@@ -103,7 +104,8 @@ def continue_network(
         if _is_already_continued(genesis, stored, terms, last_words):
             following = None
             next_genesis = genesis if terms is None else genesis.named_like(terms)
-            roster = replica_of(genesis, stored, file.peer_id, progress=progress).roster
+            replica = replica_of(genesis, stored, file.peer_id, progress=progress)
+            roster = as_sealed(replica).roster
         else:
             following = continue_store(
                 genesis,

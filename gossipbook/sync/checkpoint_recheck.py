@@ -9,14 +9,15 @@ after another::
     no copy is intact       nothing is confirmed until a restart           "unresolved"
 """
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
 from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.replica.checkpoint import Checkpoint, have_same_trades, is_intact, root_of
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER
 
 
-class CheckpointRecheck(Component):
+class CheckpointRecheck(FinalityComponent):
     """Replays each checkpoint interval at most once, unless it finds corruption."""
 
     def __init__(self, context: Context) -> None:

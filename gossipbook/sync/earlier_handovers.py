@@ -21,7 +21,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.overlay.link import Link, PerLink
 from gossipbook.overlay.peering import Peering
@@ -87,7 +88,7 @@ class _Fetch:
     """When the awaited page was requested; None between two pages."""
 
 
-class EarlierHandovers(Component):
+class EarlierHandovers(FinalityComponent):
     """Fills the gaps in this peer's chain of certificates, the latest first."""
 
     def __init__(

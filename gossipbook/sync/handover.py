@@ -15,7 +15,8 @@ driver limits the wait.
 """
 
 from gossipbook.approvals.own_approvals import OwnApprovals
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import LEVEL, votes_needed
@@ -30,7 +31,7 @@ RETRY_US = 250_000
 """The pause between two requests for the certificate, in addition to a round trip."""
 
 
-class Handover(Component):
+class Handover(FinalityComponent):
     """Tracks whether the other members still need this peer to complete its own handover."""
 
     def __init__(

@@ -11,7 +11,8 @@ vote, and a member that can catch up from its own store never relies on it.
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import Warn
 from gossipbook.overlay.flow_control import timeout_us
 from gossipbook.overlay.link import Link, PerLink
@@ -37,7 +38,7 @@ class _Wait(NamedTuple):
     latest_us: int
 
 
-class MissingHandovers(Component):
+class MissingHandovers(FinalityComponent):
     """Tracks the unanswered requests of a state sync, and holds the inviter's checkpoint."""
 
     def __init__(self, context: Context, *, peering: Peering, checkpoints: Checkpoints) -> None:

@@ -5,12 +5,13 @@ A key that has replaced a witness's counts as the same member.
 
 from collections.abc import Iterator
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.identity import PeerId
 from gossipbook.sync.checkpoints import Checkpoints
 
 
-class PastWitnesses(Component):
+class PastWitnesses(FinalityComponent):
     """Scans the chain of certificates, which may be long."""
 
     def __init__(self, context: Context, *, checkpoints: Checkpoints) -> None:

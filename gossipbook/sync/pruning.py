@@ -8,7 +8,8 @@ it (``retention``).
 from collections.abc import Callable
 from itertools import takewhile
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.overlay.link import Link
 from gossipbook.replica.stored import Write
@@ -18,7 +19,7 @@ from gossipbook.sync.retention import PIN_US, Pins
 RETRY_PRUNING_US = 250_000
 
 
-class Pruning(Component):
+class Pruning(FinalityComponent):
     """Decides at which checkpoint the retained history begins, and persists that checkpoint."""
 
     def __init__(

@@ -12,12 +12,13 @@ There are two questions, because a sole witness has the latest seals without ask
 from collections.abc import Callable
 
 from gossipbook.framework.component import Context
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.overlay.peering import Peering
 from gossipbook.signing.vote_record import VoteRecord
 from gossipbook.sync.freshness import BEFORE_START_US, Freshness
 
 
-class SealFreshness(Freshness):
+class SealFreshness(Freshness, FinalityComponent):
     """Also answers whether this peer holds the seals that existed at a given time."""
 
     def __init__(

@@ -12,8 +12,9 @@ supply them::
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from gossipbook.framework.component import Component, Context
+from gossipbook.framework.component import Context
 from gossipbook.framework.decoding import read_bytes, read_int, require
+from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.framework.interface import LinkId
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.overlay.flow_control import (
@@ -119,7 +120,7 @@ class _Download:
     parts: dict[int, bytes] = field(default_factory=dict)
 
 
-class TotalsDownload(Component):
+class TotalsDownload(FinalityComponent):
     """Fetches and serves trade totals by their digest."""
 
     def __init__(self, context: Context, *, peering: Peering, pruning: Pruning) -> None:

@@ -42,14 +42,16 @@ class Replays:
 
 def check_markets(peer: PeerView, replay: Replay) -> None:
     assert list(peer.genesis.revisions) == replay.listings.revisions, f"{peer}: wrong markets"
-    listings = peer.replica.table.pending(peer.membership.quorum)
+    table, has_witnesses = peer.replica.table, peer.replica.has_witnesses
+    listings = table.pending(peer.membership.quorum) if has_witnesses else []
     shown = {*listings, *_with_unsealed_approvals(peer, listings)}
     # A peer omits those whose change has been made.
     assert set(peer.listings) <= shown, f"{peer}: shows a listing without its approvals"
     pending = {listing.market: listing.approved_by for listing in listings}
     assert pending == replay.listings.pending(), f"{peer}: wrong pending listings"
     assert set(peer.membership.witnesses) == replay.members.witnesses, f"{peer}: wrong witnesses"
-    assert peer.replica.table.level == max(1, replay.listings.level), f"{peer}: wrong level"
+    if has_witnesses:
+        assert table.level == max(1, replay.listings.level), f"{peer}: wrong level"
 
 
 def _with_unsealed_approvals(peer: PeerView, sealed: list[Listing]) -> list[Listing]:

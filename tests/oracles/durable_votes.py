@@ -21,7 +21,8 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import ACCEPT, FINAL, STATE, Vote, unpack_votes
-from gossipbook.replica.stored import StoredState, restored
+from gossipbook.replica.restoring import restored
+from gossipbook.replica.stored import StoredState
 from gossipbook.sync.checkpoints import StateVotes
 from gossipbook.sync.state_sync import Handovers
 

@@ -99,7 +99,7 @@ BACKFILLING = Exemption(
 AWAITING_TOTALS = Exemption(
     "After state sync, positions are unknown until the totals of the pruned trades arrive.",
     ("positions",),
-    lambda _, peer: not peer.replica.pruned_history.is_certified,
+    lambda _, peer: peer.replica.has_witnesses and not peer.replica.pruned_history.is_certified,
 )
 
 AUTOMATIC = CONTINUED, CORRUPTED, LOST_STORE, NO_WITNESSES, BACKFILLING, AWAITING_TOTALS

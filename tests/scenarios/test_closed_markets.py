@@ -14,8 +14,8 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import BUY, SELL
 from gossipbook.genesis import time_at
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
-from gossipbook.replica.divergence.cuts import SealCuts
 from gossipbook.replica.market import MarketReplica
+from gossipbook.replica.seal_cuts import SealCuts
 
 HOST, GUEST, OTHER = range(3)
 FUNDS = gb.Funds(50, 5_000)

@@ -22,7 +22,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.peer.cache_keeper import WRITE_GAP_S
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.packed.packer import Packer
-from gossipbook.replica.stored import restored_for_peer
+from gossipbook.replica.restoring import restored_for_peer
 from gossipbook.sim.corruption import _corrupt_book
 from gossipbook.storage.backup import back_up
 from gossipbook.storage.sqlite import cache_file

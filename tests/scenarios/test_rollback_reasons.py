@@ -9,7 +9,7 @@ import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.genesis import time_at
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.services.web.feed import MarketFeed
 from gossipbook.sim import Cluster, peer_key
 
@@ -116,7 +116,7 @@ def test_fork_of_the_seller_is_the_reason() -> None:
             (twin, SELL, 9, 3),
         ]
     ]
-    replica, now_ms = Replica(genesis), START_MS + 10
+    replica, now_ms = new_replica(genesis), START_MS + 10
     replica.watched = True
     for entry in entries:
         replica.add([entry], local_ms=now_ms)

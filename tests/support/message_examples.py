@@ -45,6 +45,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.member_changes import Admit
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
 from gossipbook.signing.head_check import YourHead
 from gossipbook.sync.block_exchange import Block, GetBlock
@@ -97,7 +98,7 @@ CERTIFICATE = tuple(vote(witness, FINAL) for witness in WITNESSES)
 
 def first_checkpoint() -> Checkpoint:
     """Return the checkpoint that a replica computes after the first seal."""
-    replica, later_ms = Replica(SEALED), START_MS + 3_000
+    replica, later_ms = new_replica(SEALED), START_MS + 3_000
     replica.add([entry for author in WITNESSES for entry in author.entries], local_ms=later_ms)
     replica.seal(SEAL, CERTIFICATE)
     replica.apply_pending(now_us=0, local_ms=later_ms)
@@ -124,7 +125,7 @@ _BOB.write(sell(99), hlc=at(6_000))
 
 def upgraded() -> Replica:
     """Return a replica that has applied three example seals, including the upgrade seal."""
-    replica, later_ms = Replica(SEALED), START_MS + 8_000
+    replica, later_ms = new_replica(SEALED), START_MS + 8_000
     replica.add([*_ALICE.entries, *_BOB.entries], local_ms=later_ms)
 
     def next_seal(time_ms: int, length: int, *authors: TestAuthor) -> Seal:

@@ -15,7 +15,7 @@ from gossipbook.log.entry import Entry
 from gossipbook.replica.packed import blocks
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.segment import Segment
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 PACE_MS = 2_000
 """The time between two entries. It exceeds the tiny window of recent ones."""
@@ -32,7 +32,7 @@ class OldReplica:
         self.genesis = genesis
         self.symbol = genesis.markets[0].symbol
         self.owner, self.bot = TestAuthor(1, genesis), TestAuthor(2, genesis)
-        self.replica = Replica(genesis, settings, owner=self.owner.author, packs=True)
+        self.replica = new_replica(genesis, settings, owner=self.owner.author)
         self.replica.watched = True
         self.packer = self.replica.packer
         self.elapsed_ms = 0

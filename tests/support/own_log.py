@@ -4,7 +4,7 @@ from reference.authors import GENESIS, START_MS, TestAuthor
 
 from gossipbook.framework.config import GossipConfig
 from gossipbook.log.clock import Instant, NetworkClock
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.signing.guard import ClockCheck, KeyState, SigningGuard
 from gossipbook.signing.own_log import InFlight, OwnLog
 from gossipbook.signing.pens import SimulatedPens, Writer
@@ -20,7 +20,7 @@ class Harness:
 
     def __init__(self, *, confirmed: bool = True, genesis=GENESIS) -> None:
         self.author = TestAuthor(1, genesis)
-        self.replica = Replica(genesis, owner=self.author.author)
+        self.replica = new_replica(genesis, owner=self.author.author)
         self.clock = NetworkClock()
         self.clock.update([0])
         standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED

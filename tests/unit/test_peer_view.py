@@ -33,6 +33,7 @@ from gossipbook.peer_view import (
 )
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.sim import peer_key
 from gossipbook.sim.corruption import corrupt
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
@@ -241,7 +242,7 @@ def open_link(config: GossipConfig | None = None) -> Link:
 
 
 def replica_with(*authors: TestAuthor) -> Replica:
-    replica = Replica(AUTHORS_GENESIS)
+    replica = new_replica(AUTHORS_GENESIS)
     for author in authors:
         replica.add(author.entries, local_ms=START_MS + 10_000)
     return replica

@@ -31,6 +31,7 @@ from gossipbook.protocol.approvals import NOT_CAUGHT_UP
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.closes import is_halted_for_good
 from gossipbook.replica.own_orders import exposure_of
+from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.util.limits import drop_oldest
 from gossipbook.util.plain import plain
 
@@ -272,7 +273,7 @@ class Billing:
     def _lacks_totals(self, symbol: str, key: PeerId) -> str | None:
         """Return why the sealed trades of this key's member cannot be summed yet, or None."""
         peer = self._peer
-        replica = peer._current_replica(final=True)
+        replica = as_sealed(peer._current_replica(final=True))
         if replica.has_work_before_tail or not replica.pruned_history.is_certified:
             return "this peer does not have the totals of all final trades yet"
         for retired in replica.unstated_keys():
@@ -313,7 +314,7 @@ class Billing:
             reading.supply(await self._ledger.load(reference))
 
     def _snapshot(self, symbol: str) -> Snapshot:
-        return self._peer._current_replica(final=True).queries.ledger(symbol)
+        return as_sealed(self._peer._current_replica(final=True)).queries.ledger(symbol)
 
     # ---------------------------------------------------------------- warnings
 

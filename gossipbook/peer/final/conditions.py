@@ -39,7 +39,7 @@ from gossipbook.receipts import Receipt
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.closes import CloseWatch, is_halted_for_good
 from gossipbook.replica.own_orders import awaits_listing
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 
 CATCH_UP_S = 10.0
 CATCH_UP_TRIPS = 8
@@ -109,7 +109,7 @@ def _unsealed(driver: Driver) -> Sequence[Entry]:
     return () if log is None else log.between(log.sealed_length, log.length)
 
 
-def final_replica(driver: Driver) -> Replica:
+def final_replica(driver: Driver) -> SealedReplica:
     """Return the replica, after applying what is sealed."""
     replica = finality_of(driver).replica
     if replica.has_work_before_tail:

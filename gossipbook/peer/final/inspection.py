@@ -28,6 +28,7 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.names.roster import RosterProposal
+from gossipbook.replica.sealed_replica import SealedReplica, as_sealed
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.signing.guard import OTHER_COPY
 from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
@@ -167,11 +168,13 @@ def unresolved_keys(peer: PeerView) -> list[PeerId]:
 
 
 def roster_proposals(peer: PeerView) -> list[RosterProposal]:
-    return peer.replica.roster.proposals(peer.membership)
+    if not isinstance(replica := peer.replica, SealedReplica):
+        return []
+    return replica.roster.proposals(peer.membership)
 
 
 def encoded_roster(peer: PeerView) -> bytes:
-    return peer.replica.roster.encode()
+    return as_sealed(peer.replica).roster.encode()
 
 
 def is_made(peer: PeerView, change: MemberChange) -> bool:
@@ -199,12 +202,16 @@ def market_to_approve(peer: PeerView, change: ListMarket) -> Market:
 
 def approved_markets(peer: PeerView) -> list[tuple[Market, Market | None]]:
     """Return the market of each pending approval, and the revision on which it is based."""
-    return [(approval.market, approval.base) for approval in peer.replica.table.approvals]
+    if not isinstance(replica := peer.replica, SealedReplica):
+        return []
+    return [(approval.market, approval.base) for approval in replica.table.approvals]
 
 
 def endowment(peer: PeerView, key: PeerId, market: Market) -> Funds:
     """Return a key's funds under these terms, which it may have inherited from a replaced key."""
-    snapshot = peer.replica.checkpointer.snapshot(peer.genesis.market_index(market.symbol))
+    snapshot = b""
+    if isinstance(replica := peer.replica, SealedReplica):
+        snapshot = replica.checkpointer.snapshot(peer.genesis.market_index(market.symbol))
     holdings = decode_market(snapshot).holdings if snapshot else {}
     return market.funds_from_units(*endowment_of(key, market, holdings))
 
@@ -261,7 +268,7 @@ def contradicted_checkpoint(peer: PeerView) -> int | None:
 
 def ledger_snapshots(peer: PeerView, *symbols: str) -> list[Snapshot]:
     """Return the ledgers of these markets, all as of the same seal."""
-    return [*map(peer._current_replica().queries.ledger, symbols)]
+    return [*map(as_sealed(peer._current_replica()).queries.ledger, symbols)]
 
 
 async def load_block(peer: Peer, reference: Reference) -> bytes | None:
@@ -277,9 +284,11 @@ def is_block_gone(peer: PeerView, reference: Reference) -> bool:
 
 def missed_orders(peer: PeerView, symbol: str | None = None) -> list[OrderId]:
     """Return the own orders that closed while this peer was offline, and have no outcome yet."""
+    if not isinstance(replica := peer.replica, SealedReplica):
+        return []
     return [
         OrderId(missed.market.symbol, missed.owner, order.seq, order.command_index)
-        for missed in peer.replica.pruned_history.missed
+        for missed in replica.pruned_history.missed
         if symbol in (None, missed.market.symbol)
         for order in missed.orders
     ]
@@ -287,8 +296,10 @@ def missed_orders(peer: PeerView, symbol: str | None = None) -> list[OrderId]:
 
 def latest_pruned_trade(peer: PeerView, symbol: str) -> datetime | None:
     """Return an upper bound on the time of the market's pruned trades; None if there are none."""
-    begin = peer.replica.checkpointer.history_begin(peer.replica.checkpoints)
-    index = peer.replica.market(symbol).index
+    if not isinstance(replica := peer.replica, SealedReplica):
+        return None
+    begin = replica.checkpointer.history_begin(replica.checkpoints)
+    index = replica.market(symbol).index
     if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
         return None
     if begin.extension is None:
@@ -304,7 +315,7 @@ def first_checkpoint(peer: PeerView) -> Checkpoint:
 
 def latest_checkpoint(peer: PeerView) -> tuple[Checkpoint, TradeTotals]:
     checkpoint = peer.replica.checkpoints[-1]
-    totals = peer.replica.pruned_history.totals_at(checkpoint.number)
+    totals = as_sealed(peer.replica).pruned_history.totals_at(checkpoint.number)
     assert totals is not None, "a retained checkpoint has no trade totals"
     return checkpoint, totals
 

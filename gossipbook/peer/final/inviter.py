@@ -40,6 +40,7 @@ from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_
 from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.directory import with_suffix
 from gossipbook.replica.names.roster import Name
+from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.replica.statements import Kind
 from gossipbook.transport.address import HostPort, is_private, parse, scope_of_host
 from gossipbook.transport.join_frames import (
@@ -408,7 +409,7 @@ def _check_limits(uses: object, lifetime: object) -> None:
 
 def name_to_admit(peer: PeerView, key: PeerId) -> str | None:
     """Return the name that a witness has given or proposed along with a key's admission."""
-    roster = peer.replica.roster
+    roster = as_sealed(peer.replica).roster
     given_name = roster.claim(Kind.NAME, key).value
     if given_name:
         return given_name.decode()

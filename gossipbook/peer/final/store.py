@@ -11,6 +11,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.storage.interface import LedgerStore, OpenStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.util.visible_warnings import print_if_unconfigured
@@ -57,7 +58,7 @@ class FinalStore:
         """
         opened = self._opened
         genesis, write, *_ = listed_network(
-            replica_of(genesis, opened.stored, self._owner), opened.stored.peers
+            as_sealed(replica_of(genesis, opened.stored, self._owner)), opened.stored.peers
         )
         if not hasattr(opened, "go_on"):
             raise StoreError(

@@ -22,7 +22,7 @@ from support.repetition import repeated
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealedLog
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 TRIES = 60
 """The maximum number of cases per mutation, since not every case exposes the bug."""
@@ -83,7 +83,7 @@ def test_log_that_contradicts_journal_is_detected(tmp_path: Path) -> None:
 
 
 def test_conflicting_votes_and_lost_sealed_entries_are_detected(tmp_path: Path) -> None:
-    journal, replica = Journal(tmp_path / "journal"), Replica(GENESIS)
+    journal, replica = Journal(tmp_path / "journal"), new_replica(GENESIS)
     sealed = SealedLog(LOG[0].author, 2, LOG[1].id)
     seal = Seal.make(GENESIS.network_id, 1, NO_SEAL, START_MS, [sealed])
     journal.sealed(1, seal.encode().hex())

@@ -28,7 +28,8 @@ from gossipbook.merkle import hash_bytes
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MARKER, Extension
 from gossipbook.replica.history.missed_orders import MissedOrders
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 
 OWNER = WITNESSES[0].author
@@ -127,7 +128,7 @@ def _use(found: Checkpoint) -> bool:
         found.check(SEALED)
     except RemoteError:
         return False
-    replica = Replica(SEALED, checkpoint=found, owner=OWNER)
+    replica = SealedReplica(SEALED, checkpoint=found, owner=OWNER)
     for market, totals in zip(replica.genesis.markets, found.totals, strict=True):
         reading = Reading(replica.queries.ledger(market.symbol), Query())
         with suppress(HistoryForgotten):
@@ -139,7 +140,7 @@ def _use(found: Checkpoint) -> bool:
         assert not roots or roots[-1].span.end == totals.trades, "wrong ledger length"
     replica.pruned_history.note_trades(Rows.decode(ROWS))
     stored = Checkpoint.decode(replica.checkpointer.to_store(found).encode())
-    again = Replica(SEALED, checkpoint=stored, owner=OWNER).checkpointer.to_store(stored)
+    again = SealedReplica(SEALED, checkpoint=stored, owner=OWNER).checkpointer.to_store(stored)
     assert again.beside == stored.beside, "the stored form does not round-trip"
     return True
 
@@ -187,7 +188,7 @@ def revisions(data: bytes) -> None:
         assert found.encode() == SEALED.encode(), "a comment changes the network"
         found.save(folder / "saved")
         assert Genesis.load(folder / "saved").revisions == found.revisions, "a revision is lost"
-    Replica(found).expected_genesis  # noqa: B018
+    new_replica(found).expected_genesis  # noqa: B018
 
 
 def salvage(data: bytes) -> None:

@@ -13,7 +13,7 @@ from support.tiny_windows import SIZES_BY_SEED, tiny_windows
 from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.replica.stored import Write
 
 BATCH = 6
@@ -37,7 +37,7 @@ def test_peers_that_begin_with_different_logs_never_recheck_their_books(seed):
     async def open_holder(stack, number):
         key, store = TestAuthor(10 + number).keypair, gb.MemoryStore()
         held = [fresh(entry) for entry in entries if holders[entry.author] == number]
-        added = Replica(genesis).add(held, local_ms=NOW_MS)
+        added = new_replica(genesis).add(held, local_ms=NOW_MS)
         async with store.open(genesis, key.peer_id) as opened:
             await opened.write(Write([*map(fresh, added.entries)], added.proofs))
         peer = gb.open_peer(

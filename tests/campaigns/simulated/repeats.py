@@ -25,11 +25,14 @@ from gossipbook.book.payload import (
     encode_payload,
 )
 from gossipbook.book.streaming import StreamingMarket
+from gossipbook.continuation.packed_end import EndingReplica
 from gossipbook.genesis import SELF_TRADE_POLICIES, time_at
 from gossipbook.log.entry import Entry
 from gossipbook.replica.packed.summary import read_summary
+from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.stored import PagedState, StoredState, Write, restored
+from gossipbook.replica.restoring import restored
+from gossipbook.replica.stored import PagedState, StoredState, Write
 
 SPAN_MS = 20_000
 """The period in which the entries are dated."""
@@ -182,7 +185,8 @@ class Peer:
         self._store = StoredState()
         self._cache: list[bytes] = []
         self._now_us = 0
-        self._start(Replica(genesis, owner=self._owner, packs=packs))
+        kind = PackedReplica if packs else EndingReplica
+        self._start(kind(genesis, owner=self._owner))
 
     def _start(self, replica: Replica) -> None:
         self.replica, replica.watched = replica, self._is_watched
@@ -239,7 +243,7 @@ class Peer:
             assert state.take(fresh(entry), self._genesis)
         state.flush()
         cached_count = sum(market.segments[-1].end for market in _packed_in(state))
-        replica = restored(self._genesis, state, local_ms=NOW_MS, owner=self._owner, packs=True)
+        replica = restored(self._genesis, state, local_ms=NOW_MS, owner=self._owner)
         assert replica.packer.cached_count >= cached_count, "the cache was refused"
         self._start(replica)
 

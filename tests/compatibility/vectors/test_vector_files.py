@@ -16,6 +16,7 @@ from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealedLog, UpgradeSeal
 from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.util.ed25519_vectors import SIGNATURES
 
 MATCHING, PAYLOADS = read("matching"), read("payloads")
@@ -76,7 +77,7 @@ def test_signatures_are_those_of_the_start_up_check_and_have_the_published_resul
 def replayed(case: dict[str, Any]) -> Replica:
     """Sign and apply a case's entries one by one, so that the late ones cause rollbacks."""
     genesis = Genesis.decode(bytes.fromhex(case["genesis"]))
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     for revision in case["revisions"]:
         revise(replica, Market.read(cbor2.loads(bytes.fromhex(revision))))
     authors: dict[tuple[str, int | None], TestAuthor] = {}

@@ -11,7 +11,7 @@ from gossipbook.continuation import migration, packed_end
 from gossipbook.continuation.migration import continue_store, first_checkpoint, follow, replica_of
 from gossipbook.continuation.state import End, continued, seal_as_witnesses_would
 from gossipbook.replica.history import pruned
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.storage.sqlite.database import LogFile
 
@@ -75,7 +75,7 @@ def test_all_stores_with_further_logs_compute_the_same_network(tmp_path, seed, c
         )
         old = replica_of(market.genesis, stored, author.author)
     assert len(made) == 1 and followed.write.checkpoint == network.write.checkpoint
-    new = Replica(network.genesis, checkpoint=network.write.checkpoint)
+    new = SealedReplica(network.genesis, checkpoint=network.write.checkpoint)
     assert sorted(new.logs) == sorted(author.author for author in market.authors)
     for symbol in "TEA", "JAM":
         assert new.market(symbol).engine.snapshot() == old.market(symbol).engine.snapshot()
@@ -124,13 +124,13 @@ def test_packed_store_follows_in_the_same_way_without_being_decoded(
         made = continue_store(market.genesis, stored, founder, market.terms).genesis
         decoded, packed = contents(market, tmp_path / "follower.db", 2, lacks)
         expected = follow(market.genesis, decoded, follower, made, has_certificate=True)
-        seal = Replica.seal
+        seal = SealedReplica.seal
 
         def seal_nothing(replica, draft):
             assert not draft.logs, "the history was decoded"
             seal(replica, draft)
 
-        monkeypatch.setattr(Replica, "seal", seal_nothing)
+        monkeypatch.setattr(SealedReplica, "seal", seal_nothing)
         followed = follow(market.genesis, packed, follower, made, has_certificate=True)
     assert encoded(followed) == encoded(expected)
     if not market.proofs:

@@ -9,7 +9,7 @@ from gossipbook.framework.outbox import Outbox
 from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.replica.stored import Write
 
 
@@ -18,7 +18,7 @@ class Disk:
 
     def __init__(self):
         self.owner = TestAuthor(1)
-        self.replica = Replica(GENESIS, owner=self.owner.author)
+        self.replica = new_replica(GENESIS, owner=self.owner.author)
         self._outbox = Outbox(encode_message)
         self.queue = WriteQueue(
             Context(

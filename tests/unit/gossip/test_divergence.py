@@ -20,7 +20,7 @@ from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.divergence.cuts import Cut
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.sim.corruption import corrupt
 
 CONFIG = GossipConfig(audit_slice_commands=7)
@@ -49,7 +49,7 @@ class Harness:
     """One peer's replica and its divergence detector."""
 
     def __init__(self, entries: list[Entry] = ENTRIES) -> None:
-        self.replica = Replica(GENESIS)
+        self.replica = new_replica(GENESIS)
         self.outbox = Outbox(encode_message)
         self.detector = Divergences(Mock(replica=self.replica, config=CONFIG, outbox=self.outbox))
         self.links = {peer: SimpleNamespace(peer_id=peer, states={}) for peer in (ALICE, BOB)}

@@ -15,7 +15,7 @@ import gossipbook as gb
 from gossipbook.market_data import Position
 from gossipbook.replica.history.pruned import PrunedHistory
 from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.sync.progress import CatchUp
 
 pytestmark = virtual_time
@@ -361,7 +361,7 @@ async def test_bill_waits_for_the_totals_of_pruned_trades():
 
 async def test_bill_waits_for_a_deferred_replay(monkeypatch):
     async with classroom("ann") as (_, ann):
-        monkeypatch.setattr(Replica, "has_work_before_tail", True)
+        monkeypatch.setattr(SealedReplica, "has_work_before_tail", True)
         with trio.move_on_after(0.1) as scope:
             await ann.bill("ONE")
         monkeypatch.undo()

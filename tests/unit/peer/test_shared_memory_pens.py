@@ -15,7 +15,7 @@ from support.laptops import GENESIS, bid
 import gossipbook as gb
 from gossipbook.peer import shared_memory_pens
 from gossipbook.peer.shared_memory_pens import SharedMemoryPens
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.storage.sqlite.database import LogFile
 
 has_memory = Path("/proc/self/mounts").exists() and shared_memory_pens._is_tmpfs("/dev/shm")
@@ -104,7 +104,7 @@ class Everybody:
     """What a peer would hold that has met every copy of the store."""
 
     def __init__(self, root):
-        self.replica, self._root = Replica(GENESIS), root
+        self.replica, self._root = new_replica(GENESIS), root
 
     def meet(self, machine):
         key = gb.Keypair.load(machine / "key").peer_id

@@ -7,14 +7,14 @@ from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
 from gossipbook.replica.market import NEVER, ReplicaSettings
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 LATER_MS = START_MS + 60_000
 
 
 def downloading(genesis=GENESIS):
     """Return a replica that defers each replay of more than two steps."""
-    replica = Replica(genesis, ReplicaSettings(free_undo=2))
+    replica = new_replica(genesis, ReplicaSettings(free_undo=2))
     replica.deferrals.await_download(NEVER)
     return replica
 
@@ -30,7 +30,7 @@ def triple(replica):
 
 
 def triple_after(entries):
-    replica = add(Replica(GENESIS), *entries, at_once=True)
+    replica = add(new_replica(GENESIS), *entries, at_once=True)
     return replica.book_root(), replica.frontier.root(), len(entries)
 
 
@@ -50,12 +50,12 @@ def test_deferred_entry_and_its_successors_do_not_count():
 def test_entry_that_is_dated_ahead_counts_once_it_is_due():
     author = TestAuthor(1)
     due, ahead = author.write(buy(5), hlc=at(1)), author.write(buy(6), hlc=at(3_600_000))
-    assert triple(add(Replica(GENESIS), due, ahead)) == triple_after([due])
+    assert triple(add(new_replica(GENESIS), due, ahead)) == triple_after([due])
 
 
 def test_entry_that_waits_for_its_seal_counts_once_it_is_matched():
     genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     empty = triple(replica)
     replica.add([TestAuthor(1, genesis).write(buy(5), hlc=at(1))], local_ms=LATER_MS)
     assert triple(replica) == empty

@@ -11,14 +11,14 @@ from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.replica import deferrals
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import NEVER, ReplicaSettings
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 LATER_MS = START_MS + 60_000
 ORDERS = st.sampled_from([buy(5), buy(6, 2), sell(5, 3), sell(6)])
 
 
 def downloading(genesis=GENESIS):
-    replica = Replica(genesis, ReplicaSettings(free_undo=2))
+    replica = new_replica(genesis, ReplicaSettings(free_undo=2))
     replica.watched = True
     replica.deferrals.writer = TestAuthor(0).author
     replica.deferrals.await_download(NEVER)
@@ -31,7 +31,7 @@ def add(replica, *entries, at_once=False):
 
 
 def replayed(entries):
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     add(replica, *map(fresh, entries))
     return replica
 
@@ -94,7 +94,7 @@ def test_repair_puts_deferred_entries_in_their_places():
 
 def test_final_read_changes_no_outcome_while_a_seal_awaits_its_replay():
     genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     entry = TestAuthor(1, genesis).write(buy(5)._replace(expires_ms=START_MS + 900))
     add(replica, entry)
     root, heads = replica.book_root(), [SealedLog(entry.author, 1, entry.id)]

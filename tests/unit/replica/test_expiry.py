@@ -14,6 +14,7 @@ from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 START_MS = 1_767_225_600_000
 NUMBERS = 1, 2, 3
@@ -41,7 +42,7 @@ class Scenario:
         self.random = SeededRandom(seed)
         self.genesis = network(sealed=sealed, checkpoint_every=self.random.choice((64, 16_384)))
         self.authors = [TestAuthor(number, self.genesis) for number in NUMBERS]
-        self.replica = Replica(self.genesis)
+        self.replica = new_replica(self.genesis)
         self.replica.watched = True
         self.now_ms = START_MS + 60_000
         self.seals: list[Seal] = []
@@ -217,7 +218,7 @@ def test_expiry_with_late_entries_matches_the_reference_model(seed: int, sealed:
 def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -> None:
     genesis = network(sealed=True)
     maker, taker = (TestAuthor(number, genesis) for number in NUMBERS[:2])
-    replica, now_ms = Replica(genesis), START_MS + 10_000
+    replica, now_ms = new_replica(genesis), START_MS + 10_000
     quote = maker.write(
         Placement(0, SELL, price=5, quantity=4, order_type=GTC, expires_ms=START_MS + 2_000),
         hlc=START_MS + 1_000 << 16,
@@ -241,7 +242,7 @@ def test_final_expiry_stands_although_a_backdated_order_fills_it_tentatively() -
 def sealed_quotes(*expiries_ms: int) -> tuple[Replica, TestAuthor]:
     """Return a watched replica whose first seal covers offers of 4 lots, and their author."""
     genesis = network(sealed=True)
-    maker, replica = TestAuthor(NUMBERS[0], genesis), Replica(genesis)
+    maker, replica = TestAuthor(NUMBERS[0], genesis), new_replica(genesis)
     replica.watched = True
     offers = [
         Placement(0, SELL, price=5, quantity=4, order_type=GTC, expires_ms=START_MS + expiry_ms)

@@ -12,7 +12,7 @@ from gossipbook.book.payload import encode_payload
 from gossipbook.log.entry import NO_ENTRY, sign_entry
 from gossipbook.replica.footprint import unsealed_bytes
 from gossipbook.replica.packed import windows
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 
 def signed_log(number, entry_count, batch):
@@ -29,7 +29,7 @@ def signed_log(number, entry_count, batch):
 @pytest.mark.long
 @pytest.mark.parametrize(("keys", "entries", "batch"), [(1, 2_000, 1), (1, 40, 100), (1_000, 1, 1)])
 def test_estimate_holds_for_single_orders_batches_and_many_keys(keys, entries, batch):
-    replica, now_ms = Replica(GENESIS), START_MS + 3_600_000
+    replica, now_ms = new_replica(GENESIS), START_MS + 3_600_000
     tracemalloc.start()
     try:
         for number in range(keys):
@@ -52,7 +52,7 @@ def test_estimate_holds_for_a_packed_history(keys, entries, batch):
     now_ms = START_MS + 3_600_000
     # Real segments and pages, of which a short history has few. The live engine is small instead.
     with patch.object(windows, "CURRENT", windows.Windows(young=64, in_place=64, kept=16, tidy=64)):
-        replica = Replica(GENESIS, packs=True)
+        replica = new_replica(GENESIS)
     history = replica.history(GENESIS.markets[0].symbol)
     tracemalloc.start()
     try:

@@ -10,7 +10,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.replica.key_logs import MAX_HELD_BYTES, MAX_HOLDING_LOGS
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 NOW_MS = START_MS + 1_000_000
 FUTURE = hlc_at(NOW_MS + 10**9)
@@ -26,7 +26,7 @@ def kept_bytes(replica):
 
 
 def test_logs_of_a_key_are_counted_together():
-    replica, first, other = Replica(GENESIS), TestAuthor(1), TestAuthor(2)
+    replica, first, other = new_replica(GENESIS), TestAuthor(1), TestAuthor(2)
     second = first.further(1)
     add(replica, first.write(hlc=at(1)), second.write(hlc=at(5)), other.write(hlc=at(9)))
     add(replica, first.write(hlc=at(2)))
@@ -42,7 +42,7 @@ def test_logs_of_a_key_are_counted_together():
 
 
 def test_fork_voids_only_its_own_log():
-    replica, first = Replica(GENESIS), TestAuthor(1)
+    replica, first = new_replica(GENESIS), TestAuthor(1)
     second = first.further(1)
     add(replica, first.write(hlc=at(1)), second.write(hlc=at(2)), second.write(hlc=at(3)))
     (proof,) = add(replica, second.branch(1).write(hlc=at(4))).proofs
@@ -53,7 +53,7 @@ def test_fork_voids_only_its_own_log():
 @pytest.mark.parametrize("payload", [b"", JUNK], ids=["small", "large"])
 @pytest.mark.parametrize("reason", ["future-dated", "after a gap", "after a due entry"])
 def test_many_logs_of_one_key_share_one_budget(reason, payload):
-    replica, liar = Replica(GENESIS), TestAuthor(1)
+    replica, liar = new_replica(GENESIS), TestAuthor(1)
     for number in range(30):
         author = liar.further(number)
         first = author.write(hlc=FUTURE if reason == "future-dated" else at(1), payload=b"")
@@ -67,7 +67,7 @@ def test_many_logs_of_one_key_share_one_budget(reason, payload):
 
 
 def test_full_budget_refuses_no_entry_that_can_be_applied():
-    replica, liar = Replica(GENESIS), TestAuthor(1)
+    replica, liar = new_replica(GENESIS), TestAuthor(1)
     add(replica, *[liar.further(number).write(hlc=FUTURE) for number in range(50)])
     assert not replica.has_room_for(liar.author) and replica.has_room_for(TestAuthor(2).author)
     due = [liar.write(hlc=at(1)), liar.further(99).write(hlc=at(2))]
@@ -75,7 +75,7 @@ def test_full_budget_refuses_no_entry_that_can_be_applied():
 
 
 def test_gaps_that_a_relay_causes_leave_a_key_room_so_that_catching_up_awaits_it():
-    replica, honest = Replica(GENESIS), TestAuthor(1)
+    replica, honest = new_replica(GENESIS), TestAuthor(1)
     for author in map(honest.further, range(30)):
         author.write(hlc=at(1))
         add(replica, author.write(hlc=at(2)))
@@ -84,7 +84,7 @@ def test_gaps_that_a_relay_causes_leave_a_key_room_so_that_catching_up_awaits_it
 
 
 def test_gaps_that_are_filled_do_not_get_around_the_budget():
-    replica, liar = Replica(GENESIS), TestAuthor(1)
+    replica, liar = new_replica(GENESIS), TestAuthor(1)
     for author in map(liar.further, range(50)):
         first = author.write(hlc=at(1))
         add(replica, author.write(hlc=FUTURE), first)
@@ -92,7 +92,7 @@ def test_gaps_that_are_filled_do_not_get_around_the_budget():
 
 
 def test_held_back_log_gets_no_gap_beyond_the_budget():
-    replica, liar = Replica(GENESIS), TestAuthor(1)
+    replica, liar = new_replica(GENESIS), TestAuthor(1)
     for author in map(liar.further, range(MAX_HOLDING_LOGS)):
         author.write(hlc=at(1))
         add(replica, author.write(hlc=at(2)))
@@ -103,14 +103,14 @@ def test_held_back_log_gets_no_gap_beyond_the_budget():
 
 @pytest.mark.parametrize("is_held", [False, True], ids=["future-dated", "after a held entry"])
 def test_run_that_continues_its_log_does_not_get_around_the_budget(is_held):
-    replica, liar = Replica(GENESIS), TestAuthor(1)
+    replica, liar = new_replica(GENESIS), TestAuthor(1)
     add(replica, liar.write(hlc=FUTURE if is_held else at(1)))
     add(replica, *[liar.write(hlc=at(2) if is_held else FUTURE, payload=JUNK) for _ in range(70)])
     assert kept_bytes(replica) < MAX_HELD_BYTES + 2 * len(JUNK)
 
 
 def test_budget_is_free_again_once_the_entries_are_due():
-    replica, author = Replica(GENESIS), TestAuthor(1)
+    replica, author = new_replica(GENESIS), TestAuthor(1)
     add(replica, *[author.further(number).write(hlc=FUTURE) for number in range(50)])
     replica.release(NOW_MS + 2 * 10**9)
     assert replica.has_room_for(author.further(99).author)
@@ -118,7 +118,7 @@ def test_budget_is_free_again_once_the_entries_are_due():
 
 def test_network_with_witnesses_refuses_a_further_log():
     genesis = GENESIS.changed(witnesses=[TestAuthor(2).author])
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     added = add(replica, TestAuthor(1, genesis).further(1).write())
     assert isinstance(added.invalid, InvalidEntry) and "only one log" in str(added.invalid)
     assert not replica.logs
@@ -130,7 +130,7 @@ def test_seal_cannot_carry_a_proof_about_a_further_log():
     for author, is_accepted in [(first, True), (first.further(1), False)]:
         versions = [signed_header(author.branch(0).write(hlc=at(step))) for step in (1, 2)]
         proof = prove_fork(genesis.network_id, *versions)
-        assert (Replica(genesis).sealed.proof_in(proof.encode()) is not None) == is_accepted
+        assert (new_replica(genesis).sealed.proof_in(proof.encode()) is not None) == is_accepted
 
 
 @given(st.lists(st.integers(0, 3), max_size=12), st.data())
@@ -139,7 +139,7 @@ def test_overlap_is_reported_if_and_only_if_the_logs_interleave(writers, data):
     first = TestAuthor(1)
     authors = [first, *map(first.further, range(3))]
     entries = [authors[log].write(hlc=at(step)) for step, log in enumerate(writers)]
-    replica, reported = Replica(GENESIS), []
+    replica, reported = new_replica(GENESIS), []
     for entry in data.draw(st.permutations(entries)):
         add(replica, entry)
         reported += replica.key_logs.take_overlaps()

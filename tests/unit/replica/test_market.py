@@ -11,7 +11,7 @@ import gossipbook as gb
 from gossipbook.book import reports
 from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 KEYS = [TestAuthor(number).author for number in (1, 2, 3)]
 GENESIS = gb.Genesis("events", [gb.Market("TEA")], KEYS, witnesses=KEYS[:1], start=START_MS)
@@ -24,7 +24,7 @@ class Desk:
 
     def __init__(self):
         self.ann, self.ben, self.cat = [TestAuthor(number, GENESIS) for number in (1, 2, 3)]
-        self.replica = Replica(GENESIS)
+        self.replica = new_replica(GENESIS)
         self.replica.watched = True
 
     def write(self, author, time_ms, *commands):

@@ -21,7 +21,7 @@ def read_packed(market, path):
 
 def replica_from(market, stored):
     owner, local_ms = market.authors[0].author, START_MS + market.end_ms
-    return replayed(market.genesis, stored, local_ms=local_ms, owner=owner, packs=True)
+    return replayed(market.genesis, stored, local_ms=local_ms, owner=owner)
 
 
 def test_entries_keep_their_order_if_the_first_log_has_no_pages(tmp_path):

@@ -35,6 +35,7 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR, ReplicaSettings, Update
 from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.sim.corruption import corrupt
 
 LATER_MS = START_MS + 60_000
@@ -57,7 +58,7 @@ def settled(replica: Replica, *, local_ms: int = LATER_MS) -> list[Update]:
 
 
 def filled(entries: Iterable[Entry]) -> Replica:
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.add(map(fresh, entries), local_ms=LATER_MS)
     settled(replica)
     return replica
@@ -180,7 +181,7 @@ def test_any_arrival_order_and_batching_matches_the_reference_model(
     entries = random_history(seed)
     shuffled = list(entries)
     shuffler.shuffle(shuffled)
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     local_ms = START_MS
     while shuffled:
         size = data.draw(st.integers(1, 12))
@@ -210,7 +211,7 @@ def test_digests_at_every_cut_match_the_reference_model(
     entries = random_history(seed)
     shuffled = list(entries)
     shuffler.shuffle(shuffled)
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     for number, entry in enumerate(shuffled):
         replica.add([fresh(entry)], local_ms=LATER_MS - 30_000)
         if data.draw(st.integers(0, 3)) == 0:
@@ -225,7 +226,7 @@ def test_digests_at_every_cut_match_the_reference_model(
 
 def test_cuts_do_not_depend_on_arrival_order() -> None:
     entries = random_history(3)
-    one, two = Replica(GENESIS), Replica(GENESIS)
+    one, two = new_replica(GENESIS), new_replica(GENESIS)
     for replica, order in ((one, entries), (two, entries[::-1])):
         for number, entry in enumerate(order):
             replica.add([fresh(entry)], local_ms=LATER_MS)
@@ -241,7 +242,7 @@ def test_applying_all_updates_yields_the_snapshot() -> None:
     for seed in range(6):
         entries = random_history(seed)
         SeededRandom(seed).shuffle(entries)
-        replica = Replica(GENESIS)
+        replica = new_replica(GENESIS)
         replica.watched = True
         held: dict[str, dict[object, Event]] = {"AAA": {}, "BBB": {}}
         for number, entry in enumerate(entries):
@@ -263,7 +264,7 @@ def test_update_reports_the_index_of_the_first_changed_command() -> None:
     author = TestAuthor(1)
     early, late = author.write(buy(10), hlc=at(10)), author.write(sell(12), hlc=at(30))
     between = TestAuthor(2).write(sell(10), hlc=at(20))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.watched = True
     replica.add([early, late], local_ms=LATER_MS)
     (first,) = settled(replica)
@@ -278,7 +279,7 @@ def test_update_reports_the_index_of_the_first_changed_command() -> None:
 
 def test_trade_displaced_by_a_late_entry_is_counted_as_busted() -> None:
     maker, taker, late_taker = (TestAuthor(number) for number in (1, 2, 3))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.watched = True
     replica.add(
         [maker.write(buy(10), hlc=at(10)), taker.write(sell(10), hlc=at(30))], local_ms=LATER_MS
@@ -296,7 +297,7 @@ def test_trade_displaced_by_a_late_entry_is_counted_as_busted() -> None:
 
 def test_late_entry_rewinds_only_its_market() -> None:
     author, other = TestAuthor(1), TestAuthor(2)
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     for index in range(50):
         entries = [author.write(buy(5, market=0), buy(5, market=1), hlc=at(100 + index))]
         replica.add(entries, local_ms=LATER_MS)
@@ -309,7 +310,7 @@ def test_late_entry_rewinds_only_its_market() -> None:
 
 def test_batch_of_late_entries_causes_one_rollback() -> None:
     author = TestAuthor(1)
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.add([author.write(buy(5), hlc=at(100 + n)) for n in range(50)], local_ms=LATER_MS)
     settled(replica)
     for number in range(2, 8):
@@ -320,7 +321,7 @@ def test_batch_of_late_entries_causes_one_rollback() -> None:
 
 def test_future_dated_entry_is_held_back_until_within_clock_tolerance() -> None:
     entry = TestAuthor(1).write(buy(10), hlc=at(5_000))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     assert replica.add([entry], local_ms=START_MS).entries == [entry]
     assert replica.delivery.held_count == 1 and replica.frontier.get(entry.author).length == 1
     assert replica.clock.high_water == 0  # the entry does not advance the clock
@@ -345,7 +346,7 @@ def test_held_back_entry_voided_by_a_fork_is_never_applied() -> None:
     author = TestAuthor(1)
     first = author.write(buy(10), hlc=at(5_000))
     second_branch = author.branch(0).write(buy(11), hlc=at(1))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.add([first], local_ms=START_MS)
     replica.add([second_branch], local_ms=START_MS)
     settled(replica)
@@ -355,7 +356,7 @@ def test_held_back_entry_voided_by_a_fork_is_never_applied() -> None:
 @pytest.mark.parametrize("forked_at", [0, 1])
 def test_release_time_ends_only_if_a_fork_voids_the_waiting_entry(forked_at) -> None:
     """Found by ``schedules --seed=733244036262 --size=10``."""
-    author, replica = TestAuthor(1), Replica(GENESIS)
+    author, replica = TestAuthor(1), new_replica(GENESIS)
     replica.add([author.write(buy(10), hlc=at(ms)) for ms in (5_000, 6_000)], local_ms=START_MS)
     replica.add([author.branch(forked_at).write(buy(11), hlc=at(7_000))], local_ms=START_MS)
     assert (replica.delivery.next_release_ms is None) == (forked_at == 0)
@@ -367,7 +368,7 @@ def test_fork_rolls_back_orders_and_trades_from_the_fork_point() -> None:
     forker, victim = TestAuthor(1), TestAuthor(2)
     kept = forker.write(buy(9, 7), hlc=at(0))
     trade = forker.write(buy(10), hlc=at(10))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.watched = True
     replica.add([kept, trade, victim.write(sell(10), hlc=at(20))], local_ms=LATER_MS)
     settled(replica)
@@ -401,7 +402,7 @@ def test_undecodable_payload_stays_in_the_log_and_affects_no_market() -> None:
 def test_entry_of_a_non_member_is_refused() -> None:
     member, non_member = TestAuthor(1), TestAuthor(2)
     genesis = Genesis("closed", [Market("AAA")], members=[member.author], witnesses=[member.author])
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     assert replica.may_write(member.author) and not replica.may_write(non_member.author)
     added = replica.add([TestAuthor(2, genesis).write()], local_ms=LATER_MS)
     assert isinstance(added.invalid, InvalidEntry) and added.entries == []
@@ -413,7 +414,7 @@ def test_entry_of_a_non_member_is_refused() -> None:
 def test_invalid_entry_does_not_block_the_rest_of_its_batch() -> None:
     good = [TestAuthor(1).write(hlc=at(1)), TestAuthor(2).write(hlc=at(2))]
     early = TestAuthor(3).write(hlc=at(0) - 1)
-    added = Replica(GENESIS).add([good[0], early, good[1]], local_ms=LATER_MS)
+    added = new_replica(GENESIS).add([good[0], early, good[1]], local_ms=LATER_MS)
     assert added.entries == good and isinstance(added.invalid, InvalidEntry)
 
 
@@ -433,7 +434,7 @@ def test_unknown_market_raises_and_unknown_order_returns_none() -> None:
 
 def long_log(length: int) -> tuple[Replica, TestAuthor]:
     author = TestAuthor(1)
-    replica = Replica(GENESIS, ReplicaSettings(free_undo=10))
+    replica = new_replica(GENESIS, ReplicaSettings(free_undo=10))
     entries = [author.write(*[buy(5)] * 10, hlc=at(100 + n)) for n in range(length)]
     replica.add(entries, local_ms=LATER_MS)
     replica.apply_pending(now_us=0, local_ms=LATER_MS)
@@ -485,18 +486,20 @@ def test_cheap_rollback_is_not_rate_limited() -> None:
 
 def test_clock_reset_to_1970_does_not_change_the_state() -> None:
     entries = random_history(1)
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.add(map(fresh, entries), local_ms=LATER_MS)  # applied before the clock was lost
     replica.apply_pending(now_us=0, local_ms=100_000)
     assert observable_state(replica) == observable_state(filled(entries))
     cuts = replica.cuts.recent(local_ms=100_000, count=16)
-    assert {cut.book_root for cut in cuts} == {Replica(GENESIS).book_root()}, "every entry is later"
+    assert {cut.book_root for cut in cuts} == {new_replica(GENESIS).book_root()}, (
+        "every entry is later"
+    )
 
 
 def test_cut_is_not_reported_while_an_earlier_entry_is_held_back() -> None:
     """After the clock steps back, an entry dated before a recorded cut may be held back."""
     early, late = TestAuthor(1).write(buy(10), hlc=at(100)), TestAuthor(2).write(hlc=at(30_000))
-    replica = Replica(GENESIS)
+    replica = new_replica(GENESIS)
     replica.add([early], local_ms=LATER_MS)
     settled(replica)
     cuts = replica.cuts.recent(local_ms=START_MS + 40_000, count=16)
@@ -610,7 +613,7 @@ def test_entry_waits_for_dependencies_only_if_there_are_witnesses(
     maker, taker = TestAuthor(1, genesis), TestAuthor(2, genesis)
     dependency = maker.write(sell(10), hlc=at(5))
     dependent = taker.write(buy(10), hlc=at(6), dependencies=((maker.author, 1),))
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     replica.add([dependent], local_ms=LATER_MS)
     settled(replica)
     assert len(replica.queries.commands("AAA")) == (0 if has_witnesses else 1)
@@ -625,7 +628,7 @@ def test_entry_waits_for_dependencies_only_if_there_are_witnesses(
 def test_only_a_delivered_entry_waits_for_a_seal() -> None:
     genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
     ready, held, absent = (TestAuthor(number, genesis) for number in (1, 2, 3))
-    replica = Replica(genesis)
+    replica = new_replica(genesis)
     replica.add([ready.write(), held.write(dependencies=((absent.author, 1),))], local_ms=LATER_MS)
     assert replica.first_unsealed(ready.author).id == ready.entries[0].id
     assert replica.first_unsealed(held.author) is None
@@ -634,7 +637,7 @@ def test_only_a_delivered_entry_waits_for_a_seal() -> None:
 
 def test_partly_sealed_author_queues_behind_those_that_have_waited() -> None:
     genesis = GENESIS.changed(witnesses=[TestAuthor(1).author])
-    replica, busy, waiting = Replica(genesis), TestAuthor(1, genesis), TestAuthor(2, genesis)
+    replica, busy, waiting = new_replica(genesis), TestAuthor(1, genesis), TestAuthor(2, genesis)
     replica.add([busy.write(), busy.write(hlc=at(1)), waiting.write()], local_ms=LATER_MS)
     assert replica.unsealed_authors() == [busy.author, waiting.author]
     logs = [SealedLog(busy.author, 1, busy.entries[0].id)]

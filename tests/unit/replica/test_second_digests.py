@@ -5,13 +5,13 @@ from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at
 
 from gossipbook.replica.market import ReplicaSettings
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 
 @given(st.lists(st.sampled_from([0, 0, 3_600]), max_size=12))
 @example([0, 0, 0, 3_600, 0])
 def test_digest_is_right_or_unknown_however_the_clock_jumps(offsets_s):
-    replica, author, roots = Replica(GENESIS, ReplicaSettings(cuts_kept=3)), TestAuthor(1), {}
+    replica, author, roots = new_replica(GENESIS, ReplicaSettings(cuts_kept=3)), TestAuthor(1), {}
     market = replica.market("AAA")
     for second, offset_s in enumerate(offsets_s):
         roots[START_MS // 1_000 + second] = market.engine.digest().root

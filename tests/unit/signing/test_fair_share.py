@@ -17,6 +17,7 @@ from gossipbook.framework.outbox import Outbox
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.overlay.pings import Ping
 from gossipbook.overlay.status_flags import StatusFlag, ping_token
+from gossipbook.replica.restoring import new_replica
 from gossipbook.signing import fair_share, throttle
 from gossipbook.signing.throttle import REGAIN_US, THROTTLED, Throttle
 
@@ -236,8 +237,10 @@ class Author:
 
     def __init__(self):
         self.outbox = Outbox(bytes)
+        witness = gb.Keypair.generate().peer_id
+        replica = new_replica(gb.Genesis("fair", [gb.Market("TEA")], witnesses=[witness]))
         context = Context(
-            own_id=b"", replica=None, config=gb.GossipConfig(), outbox=self.outbox, random=None
+            own_id=b"", replica=replica, config=gb.GossipConfig(), outbox=self.outbox, random=None
         )
         self.throttle = Throttle(context, peering=None, flood_watch=SimpleNamespace())
 

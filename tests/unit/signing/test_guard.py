@@ -8,7 +8,7 @@ from gossipbook.errors import ClockError
 from gossipbook.framework.config import GossipConfig
 from gossipbook.framework.interface import Submit
 from gossipbook.log.clock import Instant
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.signing.guard import RECENT_MS, KeyState, SigningGuard
 
 SIGNED_MS = 1_000_000
@@ -27,7 +27,7 @@ LATER_MS = SIGNED_MS + 10 * RECENT_MS
 )
 def test_rival_has_signed_since_our_first_entry_and_runs(other_ms, is_reported, stops):
     author = TestAuthor(1)
-    guard = SigningGuard(author.author, Replica(GENESIS), KeyState.CONFIRMED)
+    guard = SigningGuard(author.author, new_replica(GENESIS), KeyState.CONFIRMED)
     guard.on_persisted(at(SIGNED_MS))
     if other_ms is not None:
         entry = author.further(1).write(hlc=at(other_ms))

@@ -3,7 +3,7 @@
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at
 
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 from gossipbook.signing.pens import SimulatedPens, Writer
 
 
@@ -11,7 +11,7 @@ class Process:
     """A writer that has signed the first entry of its key's first log."""
 
     def __init__(self):
-        self.author, self.replica = TestAuthor(1), Replica(GENESIS)
+        self.author, self.replica = TestAuthor(1), new_replica(GENESIS)
         self.pens = SimulatedPens(self.author.author)
         self.writer = Writer(self.author.keypair, self.replica, self.pens)
         assert self.next_log() == self.author.author

@@ -3,7 +3,7 @@
 import pytest
 from support.lies import Club
 
-from gossipbook.continuation.last_word import LAST_WORD_SIGNED
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from support.scenario import limit
 
 import gossipbook as gb
-from gossipbook.continuation.last_word import LAST_WORD_SIGNED
+from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import check_equal
 

@@ -12,7 +12,7 @@ from reference.authors import START_MS
 
 import gossipbook as gb
 from gossipbook.log.entry import Entry
-from gossipbook.replica.stored import restored
+from gossipbook.replica.restoring import restored
 from gossipbook.storage.sqlite.cache_file import CacheFile
 
 ALL_COMMANDS = 1 << 62
@@ -149,7 +149,7 @@ class PackingPlayer(Player):
         cached = self._cache.read() if self._start_count % 3 else None
         stored = self._file.load(packs=True, cached=cached)
         assert stored.summary is (cached and cached.summary), "the cache does not fit its store"
-        return restored(self.genesis, stored, local_ms=self.now_ms, owner=OWNER, packs=True)
+        return restored(self.genesis, stored, local_ms=self.now_ms, owner=OWNER)
 
     def _recheck(self, market: Any, seed: int) -> Any:
         """Return a recheck of the live engine or, for half of the seeds, one from the logs."""

@@ -12,7 +12,7 @@ import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.log.seal import Seal
 from gossipbook.replica.market import ReplicaSettings
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.restoring import new_replica
 
 
 def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:
@@ -71,7 +71,7 @@ def test_idle_network_repairs_corruption_in_any_market(market: str, witnesses: i
 
 
 def test_cut_is_recorded_at_the_first_seal_of_each_second() -> None:
-    replica = Replica(GENESIS.changed(witnesses=[TestAuthor(1).author]))
+    replica = new_replica(GENESIS.changed(witnesses=[TestAuthor(1).author]))
     for number, offset_ms in enumerate((1_000, 1_999, 2_000, 2_001, 5_500), 1):
         time_ms = START_MS + offset_ms
         replica.seal(Seal.make(replica.genesis.network_id, number, replica.sealed.id, time_ms, []))
@@ -84,7 +84,9 @@ def cuts_beside_tails(tails: list[int], *, gap_us: int) -> tuple[list[int], int]
     this many orders. Return the numbers of the cuts, and how many commands were rolled back.
     """
     author = TestAuthor(1)
-    replica = Replica(GENESIS.changed(witnesses=[author.author]), ReplicaSettings(free_undo=100))
+    replica = new_replica(
+        GENESIS.changed(witnesses=[author.author]), ReplicaSettings(free_undo=100)
+    )
     author.network_id = network_id = replica.genesis.network_id
     for market, count in enumerate(tails):
         replica.add(

@@ -11,7 +11,7 @@ from gossipbook.ledger.tree import Origin
 from gossipbook.log_ids import numbered
 from gossipbook.replica.extension import Extension, MarketLedger
 from gossipbook.replica.history.reissue import ReissuedEntry, ReissueQueue
-from gossipbook.replica.replica import Replica
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.stored import StoredState
 from gossipbook.replica.trade_sums import TradeTotals
 
@@ -37,21 +37,21 @@ class Story:
     def continue_with(self, *included):
         made = continue_store(GENESIS, stored(included), FOUNDER, TERMS)
         self.genesis, self.state = made.genesis, made.write.checkpoint.with_metadata(b"")
-        self.log = Replica(self.genesis, checkpoint=self.state).head(self.key)
+        self.log = SealedReplica(self.genesis, checkpoint=self.state).head(self.key)
         self.signer = TestAuthor(2, self.genesis)
         self.signer.entries = self.first.entries[: self.log.length]
 
     def follower(self, *held):
         """Return the checkpoint that a store with these entries has once it has the first state."""
         made = follow(GENESIS, stored(held), self.key, self.genesis, has_certificate=True)
-        replica = Replica(self.genesis, checkpoint=made.write.checkpoint, owner=self.key)
+        replica = SealedReplica(self.genesis, checkpoint=made.write.checkpoint, owner=self.key)
         if not replica.has_begun:
             replica.install_checkpoint(self.state, local_ms=NOW_MS)
         return replica.checkpointer.to_store(replica.checkpoints[0])
 
     def run(self, checkpoint, most=1_000):
         """Start a store, give it the new log so far, and sign what it has left."""
-        replica = Replica(self.genesis, checkpoint=checkpoint, owner=self.key)
+        replica = SealedReplica(self.genesis, checkpoint=checkpoint, owner=self.key)
         replica.add(self.signer.entries[self.log.length :], local_ms=NOW_MS)
         queue = replica.pruned_history.to_reissue
         while most and (due := queue.next(len(self.signer.entries))):
@@ -185,7 +185,7 @@ def test_equal_entries_of_one_store_all_count():
 def test_displaced_approvals_are_dropped():
     story = Story()
     story.continue_with()
-    replica = Replica(story.genesis, checkpoint=story.state)
+    replica = SealedReplica(story.genesis, checkpoint=story.state)
     replica.add([story.sign(encode_payload([buy(9)]))], local_ms=NOW_MS)
     order = encode_payload([buy(1)])
     queue = ReissueQueue(story.key, [ReissuedEntry(0, 1, b"old"), ReissuedEntry(1, 0, order)])
