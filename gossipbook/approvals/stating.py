@@ -20,8 +20,8 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.identity import PeerId, is_valid_peer_id, short
 from gossipbook.replica.approval_payload import decode_statements, encode_statements
-from gossipbook.replica.member_changes import MemberChange, Remove, Replace
-from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Name, Roster
+from gossipbook.replica.member_changes import MemberChange, Name, Remove, Replace
+from gossipbook.replica.names.roster import MAX_STATEMENTS, NO_CLAIM, NO_SUCCESSOR, Roster
 from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
 

@@ -48,9 +48,9 @@ from gossipbook.replica.approval_payload import (
     subjects_of,
 )
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.member_changes import MemberChange
+from gossipbook.replica.member_changes import MemberChange, Name
 from gossipbook.replica.membership import MAX_APPROVALS
-from gossipbook.replica.names.roster import Name, as_change
+from gossipbook.replica.names.roster import as_change
 from gossipbook.replica.revisions.market_change import listing_of
 
 FRESH_MS = 5_000

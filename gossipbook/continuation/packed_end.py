@@ -22,13 +22,13 @@ from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import Seal
 from gossipbook.log_ids import LogId
-from gossipbook.replica.calls import SealedCalls, calls_in
+from gossipbook.replica.calls import calls_in
 from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, root_of
 from gossipbook.replica.history.pruned import MAX_CLOSED
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.sealed import CheckpointInterval
+from gossipbook.replica.sealed import CheckpointInterval, SealedCalls
 from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.util.progress import Progress, tracked
 

@@ -5,17 +5,15 @@ it, before signing. A checkpoint retains the calls that still have a resting ord
 author's latest call.
 """
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
-from operator import itemgetter
 from struct import Struct
 from typing import NamedTuple
 
-from gossipbook.book.level import Key
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
-from gossipbook.log_ids import LogId, located, numbered
+from gossipbook.log_ids import numbered
 
 _CALL = Struct(">32sQQBB")
 """The fields of a ``Call``. Its length is stored minus one, so that 256 fits into a byte."""
@@ -31,59 +29,6 @@ class Call(NamedTuple):
     seq: int
     first: int
     length: int
-
-
-class SealedCalls:
-    """An index of the sealed ``submit`` calls, by author and ``client_id``. It holds the calls that
-    the latest checkpoint retains, and all later calls. Calls without a ``client_id`` are omitted.
-    """
-
-    def __init__(self, calls: Iterable[Call]) -> None:
-        self._calls: dict[tuple[PeerId, int, LogId], Call] = {}
-        self.add(calls)
-
-    def __len__(self) -> int:
-        return len(self._calls)
-
-    def __iter__(self) -> Iterator[Call]:
-        return iter(self._calls.values())
-
-    def add(self, calls: Iterable[Call]) -> None:
-        """Record ``submit`` calls, replacing any with the same log and ``client_id``."""
-        for call in calls:
-            log, _ = located(call.author, call.seq)
-            self._calls[call.author, call.client_id, log] = call
-
-    def prune(self, *, resting: Container[Key], is_closed: Callable[[PeerId], bool]) -> None:
-        """Drop the ``submit`` calls that a checkpoint does not retain, and sort the rest.
-
-        A call is retained if one of its orders still rests, or if it has its author's highest
-        ``client_id``. If several logs have used that id, a call that rests stands for the others,
-        and otherwise the first. All calls of an author with a closed log are dropped.
-        """
-        calls = sorted(self._calls.items(), key=itemgetter(1))
-        highest = {call.author: call.client_id for _, call in calls}
-        closed = {author for author in highest if is_closed(author)}
-        kept = [
-            (key, call)
-            for key, call in calls
-            if call.author not in closed and _rests(call, resting)
-        ]
-        for _, call in kept:
-            if highest.get(call.author) == call.client_id:
-                del highest[call.author]
-        for key, call in calls:
-            if highest.get(call.author) == call.client_id and call.author not in closed:
-                del highest[call.author]
-                kept.append((key, call))
-        self._calls = dict(sorted(kept, key=itemgetter(1)))
-
-
-def _rests(call: Call, resting: Container[Key]) -> bool:
-    author, _, seq, first, length = call
-    if (author, seq, first) in resting:  # a shortcut, since most calls have one command
-        return True
-    return length > 1 and any((author, seq, first + at) in resting for at in range(1, length))
 
 
 def calls_in(entry: Entry) -> Iterator[Call]:

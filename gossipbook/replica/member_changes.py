@@ -1,8 +1,9 @@
-"""The changes of the membership that witnesses can approve. ``membership.py`` counts them."""
+"""What witnesses can approve about members: changes, which ``membership.py`` counts, and names."""
 
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from gossipbook.genesis.member_names import composed
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.requested import Requestable
 
@@ -61,6 +62,25 @@ class Demote(Requestable):
 
 
 MemberChange: TypeAlias = Admit | Remove | Replace | Demote
+
+
+@dataclass(frozen=True, slots=True)
+class Name(Requestable):
+    """Give the member with this key a display name at all peers.
+
+    It holds once more witnesses have approved it than may be faulty: two of four. A name in the
+    genesis prevails, and so does one in a peer's own ``names``. The name may have letters
+    of any script, and is kept in NFC.
+    """
+
+    key: PeerId
+    name: str
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "name", composed(self.name))
+
+    def __str__(self) -> str:
+        return f"name {short(self.key)} {self.name}"
 
 
 def new_key(change: MemberChange) -> PeerId | None:

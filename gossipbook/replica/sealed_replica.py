@@ -24,7 +24,7 @@ from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, Vote, with_final_votes
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId
 from gossipbook.merkle import hash_bytes
-from gossipbook.replica.calls import SealedCalls, calls_in
+from gossipbook.replica.calls import calls_in
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.checkpointed_history import CheckpointedHistory
 from gossipbook.replica.checkpointer import Checkpointer
@@ -35,7 +35,7 @@ from gossipbook.replica.names.directory import Directory
 from gossipbook.replica.replica import Replica, by_author
 from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.seal_cuts import SealCuts
-from gossipbook.replica.sealed import SealedHistory
+from gossipbook.replica.sealed import SealedCalls, SealedHistory
 from gossipbook.replica.sealed_queries import SealedQueries
 from gossipbook.replica.stored import StoredState
 from gossipbook.replica.trade_sums import TradeTotals

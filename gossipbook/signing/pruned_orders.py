@@ -18,7 +18,8 @@ from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_at
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER, is_same_log, located
 from gossipbook.replica.calls import Call
-from gossipbook.replica.checkpoint import Checkpoint, RestingTerms, resting_orders
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint_reads import RestingTerms, resting_orders
 from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.signing.idempotency import OwnCalls, expiry_matches
 from gossipbook.signing.round_cap import has_had_close, may_have_been_capped

@@ -5,9 +5,9 @@ from typing import NamedTuple
 from gossipbook.errors import BadSignature
 from gossipbook.identity import short
 from gossipbook.log.entry import signature_is_valid
-from gossipbook.replica.chain_gaps import is_placeholder
-from gossipbook.replica.checkpoint import CheckpointCertificate, proven, unsigned_certificate
+from gossipbook.replica.checkpoint import CheckpointCertificate, unsigned_certificate
 from gossipbook.replica.offline import stored_count, stored_entries
+from gossipbook.replica.trust_chain import is_placeholder, proven
 from gossipbook.storage.offline_peer import StoredPeer
 from gossipbook.util.progress import Progress, tracked
 

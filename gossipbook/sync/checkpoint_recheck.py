@@ -12,7 +12,8 @@ after another::
 from gossipbook.framework.component import Context
 from gossipbook.framework.events import CORRUPT_COPY, WRONG_FINAL_TRADES, Divergence
 from gossipbook.framework.finality_component import FinalityComponent
-from gossipbook.replica.checkpoint import Checkpoint, have_same_trades, is_intact, root_of
+from gossipbook.replica.checkpoint import Checkpoint, is_intact, root_of
+from gossipbook.replica.checkpoint_reads import have_same_trades
 from gossipbook.replica.recomputation import Recomputation
 from gossipbook.replica.stored import NEVER
 

@@ -1,7 +1,7 @@
 """Earlier handovers: fetches those that a trusted checkpoint has skipped, to serve older members.
 
 A member that returns needs every handover since it left. So a peer that has caught up fills the
-gaps in its chain (``replica/chain_gaps.py``), from one link at a time, and witnesses first::
+gaps in its chain (``replica/trust_chain.py``), from one link at a time, and witnesses first::
 
     our certificates   genesis . . . . . . . . . . . . . . . trusted --> later ones
     a link's pages             [h1 h2 h3] [h4 h5 h6] [h7 ...]
@@ -26,8 +26,8 @@ from gossipbook.framework.finality_component import FinalityComponent
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.overlay.link import Link, PerLink
 from gossipbook.overlay.peering import Peering
-from gossipbook.replica.chain_gaps import Gap
-from gossipbook.replica.checkpoint import CheckpointCertificate, follows
+from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.trust_chain import Gap, follows
 from gossipbook.sync.checkpoints import Checkpoints
 from gossipbook.sync.freshness import Freshness
 from gossipbook.sync.state_sync import (

@@ -36,10 +36,9 @@ from gossipbook.peer.final.invitation_table import InvitationTable, Issued, requ
 from gossipbook.peer.inspection import find_key
 from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import Payload
-from gossipbook.replica.member_changes import Admit, MemberChange, Replace, new_key
+from gossipbook.replica.member_changes import Admit, MemberChange, Name, Replace, new_key
 from gossipbook.replica.membership import MAX_APPROVALS
 from gossipbook.replica.names.directory import with_suffix
-from gossipbook.replica.names.roster import Name
 from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.replica.statements import Kind
 from gossipbook.transport.address import HostPort, is_private, parse, scope_of_host

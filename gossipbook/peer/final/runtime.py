@@ -37,8 +37,7 @@ from gossipbook.protocol.approvals import encode_approval
 from gossipbook.receipts import OrderResult, Receipt
 from gossipbook.replica.approval_payload import Withdrawal
 from gossipbook.replica.listing import ListMarket
-from gossipbook.replica.member_changes import MemberChange
-from gossipbook.replica.names.roster import Name
+from gossipbook.replica.member_changes import MemberChange, Name
 from gossipbook.signing.backpressure import Pressure
 from gossipbook.signing.throttle import THROTTLED
 

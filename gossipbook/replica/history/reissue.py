@@ -38,7 +38,8 @@ from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.log_ids import FIRST_FURTHER_NUMBER
-from gossipbook.replica.checkpoint import Checkpoint, log_length_at, resting_orders
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.checkpoint_reads import log_length_at, resting_orders
 from gossipbook.replica.listed_markets import Units
 
 Position: TypeAlias = tuple[int, int]

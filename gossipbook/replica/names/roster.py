@@ -9,11 +9,9 @@ history (``approvals/roster_repeater.py``).
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias, cast
 
-from gossipbook.genesis.member_names import composed
-from gossipbook.identity import PeerId, short
+from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
 from gossipbook.replica.approval_payload import (
     Statements,
@@ -23,10 +21,9 @@ from gossipbook.replica.approval_payload import (
     decode_statements,
     encode_statements,
 )
-from gossipbook.replica.member_changes import Remove, Replace
+from gossipbook.replica.member_changes import Name, Remove, Replace
 from gossipbook.replica.membership import MAX_APPROVALS, Membership
 from gossipbook.replica.names.directory import Directory
-from gossipbook.replica.requested import Requestable
 from gossipbook.replica.statements import SEALED_VERSION, Claim, Kind, Statement
 
 MAX_STATEMENTS: Final = 4_096
@@ -38,25 +35,6 @@ NO_CLAIM: Final = Claim(-1, b"")
 NO_SUCCESSOR: Final = Claim(0, b"")
 
 _TAGS: Final = Tag.STATEMENTS, Tag.WITHDRAW_KEY
-
-
-@dataclass(frozen=True, slots=True)
-class Name(Requestable):
-    """Give the member with this key a display name at all peers.
-
-    It holds once more witnesses have approved it than may be faulty: two of four. A name in the
-    genesis prevails, and so does one in a peer's own ``names``. The name may have letters
-    of any script, and is kept in NFC.
-    """
-
-    key: PeerId
-    name: str
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "name", composed(self.name))
-
-    def __str__(self) -> str:
-        return f"name {short(self.key)} {self.name}"
 
 
 RosterChange: TypeAlias = Name | Replace | Remove

@@ -31,10 +31,10 @@ from gossipbook.replica.checkpoint import (
     NetworkSnapshot,
     chunk_hash,
     parse_checkpoint,
-    proven,
 )
 from gossipbook.replica.member_changes import Remove
 from gossipbook.replica.membership import Membership
+from gossipbook.replica.trust_chain import proven
 
 MARKETS = [Market("AAA"), Market("BBB")]
 KEYS = [TestAuthor(number).author for number in range(1, 7)]

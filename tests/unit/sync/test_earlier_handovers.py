@@ -3,7 +3,8 @@
 import pytest
 from support.handover_chains import ANN, BOB, GUEST, LATE, OLD, Market
 
-from gossipbook.replica.checkpoint import CheckpointCertificate, proven
+from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.trust_chain import proven
 from gossipbook.sync import earlier_handovers, state_sync
 from gossipbook.sync.state_sync import GetHandovers, Handovers
 
