@@ -8,6 +8,7 @@ from gossipbook.approvals.own_approvals import OwnApprovals
 from gossipbook.approvals.roster_repeater import RosterRepeater
 from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.replica.approval_payload import encode_statements
+from gossipbook.replica.sealed_replica import SealedReplica
 from gossipbook.replica.statements import Claim, Kind, Statement
 
 WITNESS = bytes(32)
@@ -24,6 +25,7 @@ def test_statement_is_repeated_only_if_it_precedes_the_checkpoint(length, repeti
         logs={WITNESS: log},
         roster=Mock(has_skipped_history=False, held_statements=lambda: [NAME], own_proposals=list),
     )
+    replica.__class__ = SealedReplica
     replica.sealed.membership.witnesses = [WITNESS]
     own, approvals = Mock(), OwnApprovals(replica, WITNESS, list)
     context = Mock(own_id=WITNESS, replica=replica, outbox=Mock(next_token=lambda: 1))
