@@ -12,12 +12,12 @@ from gossipbook.log.entry import Entry
 from gossipbook.log.pages import PagedEntries
 from gossipbook.log_ids import LogId
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import restored
 from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.util.progress import Progress, stage
 
 
 def replayed(
+    kind: type[Replica],
     genesis: Genesis,
     stored: StoredState,
     *,
@@ -29,7 +29,7 @@ def replayed(
     it is.
     """
     with stage(progress, "replaying the orders"):
-        replica = restored(genesis, stored, local_ms=local_ms, owner=owner)
+        replica = kind.restored(genesis, stored, local_ms=local_ms, owner=owner)
         replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
     return replica
 

@@ -15,7 +15,7 @@ def new_replica(
     genesis: Genesis, settings: ReplicaSettings | None = None, *, owner: PeerId | None = None
 ) -> Replica:
     """Return an empty replica for the peer ``owner``."""
-    return _kind_of(genesis)(genesis, settings, owner=owner)
+    return replica_kind(genesis)(genesis, settings, owner=owner)
 
 
 def restored(
@@ -27,7 +27,7 @@ def restored(
     owner: PeerId | None = None,
 ) -> Replica:
     """Rebuild the replica from the store of ``owner``, as ``Replica.restored`` describes."""
-    return _kind_of(genesis).restored(genesis, stored, settings, local_ms=local_ms, owner=owner)
+    return replica_kind(genesis).restored(genesis, stored, settings, local_ms=local_ms, owner=owner)
 
 
 def restored_for_peer(
@@ -40,12 +40,13 @@ def restored_for_peer(
     """Return the ``restored`` replica of a peer that starts."""
     # The persisted high-water mark ensures that no applied entry is held back after a restart.
     local_ms = hlc_milliseconds(stored.clock_high_water)
-    return _kind_of(genesis).restored(
+    return replica_kind(genesis).restored(
         genesis, stored, settings, local_ms=local_ms, owner=owner, between_steps=between_steps
     )
 
 
-def _kind_of(genesis: Genesis) -> type[Replica]:
+def replica_kind(genesis: Genesis) -> type[Replica]:
+    """Return the class whose history suits a network: packed without witnesses, else sealed."""
     if not genesis.witnesses:
         return PackedReplica
     from gossipbook.replica.sealed_replica import SealedReplica  # lazy: only with witnesses

@@ -9,6 +9,7 @@ from support.store_files import tamper
 from support.tiny_windows import tiny_windows
 
 from gossipbook.replica.offline import replayed, stored_count, stored_entries
+from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.storage.sqlite.database import LogFile
 
 pytestmark = pytest.mark.long
@@ -21,7 +22,7 @@ def read_packed(market, path):
 
 def replica_from(market, stored):
     owner, local_ms = market.authors[0].author, START_MS + market.end_ms
-    return replayed(market.genesis, stored, local_ms=local_ms, owner=owner)
+    return replayed(PackedReplica, market.genesis, stored, local_ms=local_ms, owner=owner)
 
 
 def test_entries_keep_their_order_if_the_first_log_has_no_pages(tmp_path):
