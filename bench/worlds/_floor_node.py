@@ -38,7 +38,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_COMMANDS, Placement
 from gossipbook.identity import SIGNATURE_SIZE_BYTES, verify
-from gossipbook.merkle import hash_bytes
+from gossipbook.log.entry import hash_bytes  # type: ignore[attr-defined]
 from gossipbook.transport.certificate import dialler_context, listener_context
 
 ENTRY, ACCEPT, FINAL, DONE = range(4)

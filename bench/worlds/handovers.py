@@ -22,12 +22,13 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._internals import finality_of
 from bench.worlds._orders import crossing_order
 from gossipbook.log.seal import STATE, SealId, Vote
-from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.stored import Write
 from gossipbook.sim import Cluster
+from gossipbook.sim.cluster import GossipProtocol  # type: ignore[attr-defined]
 from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {"handovers": 16_000, "played": 320, "resting": 10, "orders": 200}
@@ -140,9 +141,9 @@ def _join(cluster: Cluster) -> Measures:
         cluster.restart(GUEST, store="lost")
     cluster.run_for(JOIN_S)
     spent_s = process_time() - began_s
-    chain = host._final_view.finality.checkpoints.certificates.values()
+    chain = finality_of(host).checkpoints.certificates.values()
     handovers = {
         step.number for before, step in pairwise(chain) if step.witnesses != before.witnesses
     }
-    kept = handovers.intersection(guest._final_view.finality.checkpoints.certificates)
+    kept = handovers.intersection(finality_of(guest).checkpoints.certificates)
     return {"join_cpu_s": spent_s, "fetched_percent": 100 * len(kept) / len(handovers)}

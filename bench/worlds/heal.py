@@ -16,9 +16,9 @@ import trio.testing
 
 import gossipbook as gb
 from bench.worlds import Measures
+from bench.worlds._internals import finality_of
 from bench.worlds._orders import crossing_order
 from bench.worlds._phase import random_phase_s
-from gossipbook.replica.sealed_replica import as_sealed
 
 SETTINGS: dict[str, Any] = {
     "case": "",
@@ -110,7 +110,7 @@ async def _converge(peers: list[gb.Peer], order_count: int) -> None:
     while any(peer.replica.entry_count < order_count for peer in peers):
         await trio.sleep(POLL_S)
     while any(
-        peer.genesis.witnesses and as_sealed(peer.replica).unsealed_authors() for peer in peers
+        peer.genesis.witnesses and finality_of(peer).replica.unsealed_authors() for peer in peers
     ):
         await trio.sleep(POLL_S)
     await gb.wait_until_equal(peers)

@@ -22,6 +22,7 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures, percentile
+from bench.worlds._internals import finality_of
 from bench.worlds._logs import MARKET, SYMBOL, commands
 from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
 from bench.worlds._requests import (
@@ -34,7 +35,6 @@ from bench.worlds._requests import (
     wait_until_converged,
 )
 from gossipbook.randomness import SeededRandom
-from gossipbook.replica.sealed_replica import as_sealed
 
 SETTINGS: dict[str, Any] = {
     "peers": 4,
@@ -208,7 +208,7 @@ async def since_checkpoint(peer: gb.Peer) -> Answer:
     """Wait until all orders are final and the latest checkpoint is certified, then return the
     number of commands after that checkpoint.
     """
-    replica, checkpoints = as_sealed(peer.replica), peer._final_view.finality.checkpoints
+    replica, checkpoints = finality_of(peer).replica, finality_of(peer).checkpoints
     while (
         replica.oldest_unsealed_ms() is not None
         or checkpoints.number < replica.checkpoints[-1].number

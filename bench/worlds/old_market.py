@@ -35,13 +35,13 @@ from bench.worlds._logs import AUTHORS, EPOCH_MS, GENESIS, MARKET, SYMBOL, Log, 
 from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
 from bench.worlds._requests import Answer, keypair_of
 from bench.worlds._step_meter import StepMeter
+from gossipbook import continue_network
 from gossipbook.book.payload import to_instructions
 from gossipbook.experiments.worlds._platform import peak_memory_bytes, resident_bytes
 from gossipbook.log.entry import Entry
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.footprint import unsealed_bytes
 from gossipbook.replica.stored import Write
-from gossipbook.storage.continuation import continue_network
 from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {"orders": 1_000_000, "directory": ""}

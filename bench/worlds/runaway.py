@@ -22,8 +22,7 @@ from bench.worlds import Measures
 from bench.worlds._cores import Core, CoreCluster, Costs
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
-from gossipbook.framework.interface import Withdraw
-from gossipbook.sim.driver import PendingSubmit
+from gossipbook.sim.driver import PendingSubmit, interface  # type: ignore[attr-defined]
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 SETTINGS: dict[str, Any] = {
@@ -209,7 +208,7 @@ class _Bot:
     def stop(self) -> None:
         """End the loop, as the cancellation of its task does."""
         if self._pending is not None:
-            self._cluster.driver.give(self.peer, Withdraw(self._pending.token))
+            self._cluster.driver.give(self.peer, interface.Withdraw(self._pending.token))
         self._is_running, self._pending = False, None
 
     def resume(self) -> None:

@@ -15,8 +15,8 @@ from unittest.mock import patch
 
 import gossipbook as gb
 from bench.worlds import Measures
-from gossipbook.framework.interface import Input, Output
 from gossipbook.log.clock import Instant
+from gossipbook.sim.driver import interface  # type: ignore[attr-defined]
 
 SETTINGS: dict[str, Any] = {
     "guests": 25,
@@ -79,7 +79,7 @@ def _cost_of_turn(star: gb.sim.Cluster, meter: Meter) -> float:
     hub = star.peers[0].running
     handle, costs = hub.handle, []
 
-    def metered(what: Input, now: Instant) -> list[Output]:
+    def metered(what: interface.Input, now: Instant) -> list[interface.Output]:
         start = meter()
         outputs = handle(what, now)
         costs.append(meter() - start)

@@ -18,7 +18,7 @@ from gossipbook.book.accounts import NOTHING, AuthorTotals
 from gossipbook.book.digest import account_digest
 from gossipbook.book.outcomes import History
 from gossipbook.identity import PeerId
-from gossipbook.merkle import MerkleTree
+from gossipbook.util.merkle import MerkleTree
 
 _EVERYBODY_ELSE = PeerId(bytes(32))
 _NO_FUNDS = (0, 0)

@@ -7,7 +7,7 @@ from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Dump, OrderBook
 from gossipbook.book.outcomes import Totals
 from gossipbook.book.scrubber import Scrubber
-from gossipbook.merkle import MerkleTree
+from gossipbook.util.merkle import MerkleTree
 
 
 class BookTrees:

@@ -32,10 +32,10 @@ from gossipbook.book.commands import (
     ReplaceOrder,
 )
 from gossipbook.book.order_types import IOC, NUMBERS, ORDER_TYPES, RESTING_TYPES
-from gossipbook.encoding import MAX_INTEGER, Encodable, encode
 from gossipbook.errors import EncodingError, InvalidCommand
 from gossipbook.genesis import Genesis, Market, ms_at, time_at
 from gossipbook.identity import PeerId, short
+from gossipbook.util.encoding import MAX_INTEGER, Encodable, encode
 
 BUY = 0
 SELL = 1

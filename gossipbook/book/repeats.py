@@ -1,9 +1,10 @@
 """Repeats: equal calls with one client id in two logs of a key, of which only the first counts.
 
-A signer looks a client id up before it signs (``signing/idempotency.py``), but only in the logs
-that it has. After a lost store, it may sign a call again while the original is still with a peer
-that is away. So the engine rejects an order or a replacement if it has applied the same one from
-another log. It remembers the original of a rejected order, and a cancel of either reaches that.
+A signer looks a client id up before it signs (``gossip/signing/idempotency.py``), but only in the
+logs that it has. After a lost store, it may sign a call again while the original is still with a
+peer that is away. So the engine rejects an order or a replacement if it has applied the same one
+from another log. It remembers the original of a rejected order, and a cancel of either reaches
+that.
 
 The engine asks only what it has applied, never what has arrived, so the outcomes depend on nothing
 but the merge order. A late original rolls the market back past its repeat, like any late entry.
@@ -23,7 +24,7 @@ from typing import Final, final
 from gossipbook.book.level import Key
 from gossipbook.book.payload import Cancellation, Instruction, Placement
 from gossipbook.identity import PeerId
-from gossipbook.merkle import hash_bytes
+from gossipbook.util.merkle import hash_bytes
 
 HASH_BITS: Final = 64
 HASH_MASK: Final = (1 << HASH_BITS) - 1

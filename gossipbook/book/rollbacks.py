@@ -21,7 +21,7 @@ from typing import Literal, TypeAlias
 
 from gossipbook.book.commands import CommandId, OrderId
 from gossipbook.book.events import Accepted, Cancelled, Event, Rejected, Replaced, Trade
-from gossipbook.log_ids import FIRST_CLOSING_NUMBER
+from gossipbook.log.ids import FIRST_CLOSING_NUMBER
 
 Reason: TypeAlias = Literal[
     "late-order",

@@ -18,9 +18,9 @@ from gossipbook.book.holdings import Holdings, pack_holdings, unpack_holdings
 from gossipbook.book.order_book import Dump, DumpedOrder
 from gossipbook.book.order_types import RESTING_TYPES
 from gossipbook.book.outcomes import NO_TOTALS, Totals
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
+from gossipbook.util.encoding import decode, encode
 
 ORDER_RECORD = Struct(">32sQHQQQQQBQQ")
 LOW_BITS = (1 << 64) - 1

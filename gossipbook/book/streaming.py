@@ -20,7 +20,7 @@ from gossipbook.book.outcomes import Totals
 from gossipbook.book.payload import MAX_COMMANDS, Instruction
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER
 
 BATCH_COMMANDS = 16_384
 """The number of commands after which a streaming replay replaces its engine, to discard the

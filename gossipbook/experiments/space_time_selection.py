@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from gossipbook.errors import UsageError
 from gossipbook.experiments.space_time_run import Period, Run
-from gossipbook.protocol.routine import ROUTINE_MESSAGES
+from gossipbook.gossip.routine import ROUTINE_MESSAGES
 from gossipbook.sim.control_frames import ControlFrame
 from gossipbook.sim.gossiper import EntryRef
 from gossipbook.sim.sent_message import SentMessage, content_of

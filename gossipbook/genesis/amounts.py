@@ -10,12 +10,12 @@ from functools import partial
 from math import isfinite, ulp
 from typing import Final, NamedTuple, TypeAlias
 
-from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import (
     InvalidCommand,
     InvalidGenesis,
 )
 from gossipbook.genesis.notation import digits, plain_repr
+from gossipbook.util.encoding import MAX_INTEGER
 from gossipbook.util.plain import plain
 
 MAX_DECIMALS: Final = 18

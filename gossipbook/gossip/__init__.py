@@ -12,15 +12,19 @@ Suppose that Ann signs an order, and her peer is linked to Bob's, which is linke
    corrupt, and replays its history. If Ann has signed two different entries with one sequence
    number, the pair proves it to everybody.
 
-Each mechanism is a component (see ``framework``), and does no I/O. None of them needs witnesses,
-which only add finality: a first reading can skip whatever mentions them or their seals.
+Each mechanism is a component (see ``framework``), and does no I/O. ``peer/core/machine.py`` passes
+them their inputs. The modules here use ``overlay``, and ``signing`` and catching up use them.
 
 Modules, in reading order::
 
-    push            push.py, targets.py, turns.py
-    pull            anti_entropy.py, fetching.py, requests.py, head_pacing.py, downloads.py,
-                    departure.py
-    comparison      divergence.py, forks.py
-    with witnesses  witness_targets.py, totals_scrub.py
-    public types    interface.py, outbox.py (re-exports only)
+    what a component is    framework/, outbox.py, interface.py
+    the links              overlay/
+    push                   push.py, targets.py, turns.py
+    pull                   anti_entropy.py, fetching.py, requests.py, head_pacing.py, downloads.py,
+                           departure.py
+    comparison             divergence.py, forks.py
+    this peer's own log    signing/
+    catching up            catch_up.py, freshness.py
+    the messages           codec.py, routine.py
+    constructing all this  wiring.py, components.py
 """

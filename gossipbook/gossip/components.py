@@ -3,24 +3,24 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from gossipbook.framework import interface
-from gossipbook.framework.apply_scheduler import ApplyScheduler
-from gossipbook.framework.component import Context
-from gossipbook.framework.write_queue import WriteQueue
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.departure import Departure
 from gossipbook.gossip.divergence import Divergences
 from gossipbook.gossip.downloads import Downloads
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.forks import Forks
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
+from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.gossip.overlay.dialling import Dialling
+from gossipbook.gossip.overlay.peering import Peering
+from gossipbook.gossip.overlay.policy import Policy
+from gossipbook.gossip.overlay.published import Published
+from gossipbook.gossip.overlay.scopes import Scopes
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.gossip.push import PushGossip
 from gossipbook.gossip.targets import ChooseTargets, Targets
-from gossipbook.overlay.dialling import Dialling
-from gossipbook.overlay.peering import Peering
-from gossipbook.overlay.policy import Policy
-from gossipbook.overlay.published import Published
-from gossipbook.overlay.scopes import Scopes
-from gossipbook.overlay.status_flags import StatusFlag
 
 
 class TransportTraits(NamedTuple):

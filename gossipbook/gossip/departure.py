@@ -19,14 +19,14 @@ refuse to confirm, so the driver limits the wait.
 
 from itertools import islice
 
-from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.anti_entropy import AntiEntropy
 from gossipbook.gossip.fetching import Fetching, News
+from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.overlay.flow_control import slowest_round_trip_us
+from gossipbook.gossip.overlay.link import Link
+from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.push import PushGossip
-from gossipbook.log_ids import LogId
-from gossipbook.overlay.flow_control import slowest_round_trip_us
-from gossipbook.overlay.link import Link
-from gossipbook.overlay.peering import Peering
+from gossipbook.log.ids import LogId
 
 RETRY_US = 50_000
 """The pause between two requests for confirmation, in addition to a round trip."""

@@ -27,13 +27,13 @@ A download that never ends only makes exchanges rare, so a liar cannot stop thos
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from gossipbook.framework.component import Component, Context
 from gossipbook.gossip.fetching import Fetching
+from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.overlay.allowance import SMALL_FRAME_BYTES, transit_us
+from gossipbook.gossip.overlay.flow_control import is_lost
+from gossipbook.gossip.overlay.link import Link, PerLink
+from gossipbook.gossip.overlay.pings import Pings
 from gossipbook.log.frontier import HEAD_BYTES
-from gossipbook.overlay.allowance import SMALL_FRAME_BYTES, transit_us
-from gossipbook.overlay.flow_control import is_lost
-from gossipbook.overlay.link import Link, PerLink
-from gossipbook.overlay.pings import Pings
 
 SMALL_BATCH_HEADS = SMALL_FRAME_BYTES // HEAD_BYTES
 """A batch of more heads than this is large. Its link is pinged anyway until it has arrived."""
@@ -80,7 +80,7 @@ class HeadPacing(Component):
 
     def allow_comparison(self, link: Link) -> bool:
         """Admit a periodic comparison. One passes after each checkpoint in any case: a link that
-        retains history for us follows the seal number in it (``sync/retention.py``).
+        retains history for us follows the seal number in it (``finality/sync/retention.py``).
         """
         traffic = self._traffic[link]
         if traffic.compared_checkpoint == self._latest_checkpoint:

@@ -25,10 +25,10 @@ from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import LinkId
-from gossipbook.log_ids import LogId
-from gossipbook.overlay.flow_control import Mark
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.interface import LinkId
+from gossipbook.gossip.overlay.flow_control import Mark
+from gossipbook.log.ids import LogId
 from gossipbook.randomness import SeededRandom
 
 _NEVER_US = 1 << 62

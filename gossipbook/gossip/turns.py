@@ -26,9 +26,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from gossipbook.gossip.overlay.link import Link, PerLink
 from gossipbook.log.frontier import Head
-from gossipbook.log_ids import LogId
-from gossipbook.overlay.link import Link, PerLink
+from gossipbook.log.ids import LogId
 
 WAIT_US = 100_000
 """How long a dialler waits: a gossip round at the other end, and a trip across a continent."""

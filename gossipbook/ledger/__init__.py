@@ -1,6 +1,6 @@
 """The ledger: each market's final trades, in blocks that checkpoints commit to by hash.
 
-This package performs no I/O.
+Only a network with witnesses has one. This package performs no I/O.
 
 Modules, in reading order::
 

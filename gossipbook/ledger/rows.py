@@ -17,10 +17,10 @@ from gossipbook.book.commands import SIDES, CommandId
 from gossipbook.book.events import Trade
 from gossipbook.book.payload import expiry
 from gossipbook.book.trade_columns import TradeColumns
-from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import MAX_START_MS, Market, time_at
 from gossipbook.identity import PeerId
+from gossipbook.util.encoding import Encodable, decode, encode
 
 MAX_ROWS: Final = 512
 """The maximum number of trades per block. Smaller blocks repeat the author keys more often; larger

@@ -19,11 +19,11 @@ from itertools import pairwise
 from struct import Struct
 from typing import Final, NamedTuple, TypeAlias
 
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import MAX_START_MS
 from gossipbook.ledger.rows import MAX_ROWS_BYTES
-from gossipbook.merkle import hash_bytes
+from gossipbook.util.encoding import decode, encode
+from gossipbook.util.merkle import hash_bytes
 
 __all__ = ["LedgerBlock"]
 

@@ -6,6 +6,7 @@ package treats payloads as opaque.
 Modules, in reading order::
 
     one author's hash chain        entry.py, verification.py, author_log.py, pages.py
+    the logs of one key            ids.py
     a summary of all logs          frontier.py
     time and the total order       clock.py, merge.py
     equivocation                   fork.py, void_entries.py

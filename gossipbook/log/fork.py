@@ -15,11 +15,11 @@ the lowest seq with a proof. Its entries below that seq are valid, and the other
 
 from dataclasses import dataclass
 
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import InvalidEntry
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Header, SignedHeader
-from gossipbook.log_ids import LogId, key_of_log
+from gossipbook.log.ids import LogId, key_of_log
+from gossipbook.util.encoding import decode, encode
 
 MAX_PROOF_BYTES = 640
 

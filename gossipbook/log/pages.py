@@ -25,7 +25,7 @@ from gossipbook.log.entry import (
     pack_dependencies,
     restore_entries,
 )
-from gossipbook.log_ids import LogId, numbered
+from gossipbook.log.ids import LogId, numbered
 
 PAGE_ENTRIES = 128
 PAGE_BYTES = 16_384

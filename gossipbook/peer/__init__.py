@@ -3,6 +3,7 @@
 Modules, in reading order::
 
     the public API              opening.py, peer.py, open_peers.py
+    the protocol, and reads     core/
     inputs in, outputs out      driver.py, submissions.py
     the driver's network tasks  dialer.py, connections.py
     the driver's disk tasks     writer.py, cache_keeper.py
@@ -14,5 +15,6 @@ Modules, in reading order::
                                 packed_histories.py
     for cli and services        inspection.py
     keys and their stores       keys.py, shared_memory_pens.py
-    only with witnesses         final/
+    stores that no peer runs    offline/
+    only with witnesses         final/, folder/
 """

@@ -23,15 +23,15 @@ import trio
 
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
-from gossipbook.log_ids import LogId
+from gossipbook.log.ids import LogId
 from gossipbook.peer.driver import Driver
 from gossipbook.replica.market import ReplicaSettings
 from gossipbook.replica.packed.packer import Packer
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import restored_for_peer
 from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.storage.interface import OpenStore, Store, abilities_of
 from gossipbook.storage.memory import MemoryStore
+from gossipbook.storage.restoring import restored_for_peer
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.threads import in_thread
 

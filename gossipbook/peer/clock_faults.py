@@ -15,11 +15,11 @@ A clock that the peers correct is no fault.
 from collections.abc import Iterator
 from itertools import islice
 
-from gossipbook.framework.events import ClockSkew, describe_offset
+from gossipbook.gossip.framework.events import ClockSkew, describe_offset
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US, hlc_milliseconds
-from gossipbook.log_ids import key_of_log
-from gossipbook.peer_view import PeerView
+from gossipbook.log.ids import key_of_log
+from gossipbook.peer.core.view import PeerView
 
 MAX_UNLINKED_AUTHORS = 256
 """How many held-back logs are examined beside those of the links. A stranger can make thousands."""

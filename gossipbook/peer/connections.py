@@ -17,9 +17,9 @@ from math import inf
 import trio
 
 from gossipbook.errors import ConnectionLost, RemoteError
-from gossipbook.framework import interface
-from gossipbook.framework.events import DialRefused
-from gossipbook.framework.interface import (
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.events import DialRefused
+from gossipbook.gossip.framework.interface import (
     LINK_VERSION,
     OTHER_RELEASE,
     PUBLIC,
@@ -27,10 +27,10 @@ from gossipbook.framework.interface import (
     FailureCause,
     LinkId,
 )
+from gossipbook.gossip.overlay.flow_control import slowest_round_trip_us
 from gossipbook.identity import PeerId, short
-from gossipbook.overlay.flow_control import slowest_round_trip_us
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.peer.event_log import EventLog
-from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.transport.interface import Connection
 from gossipbook.util.limits import drop_oldest
 

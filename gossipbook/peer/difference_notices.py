@@ -23,15 +23,15 @@ from typing import NamedTuple
 
 import trio
 
-from gossipbook.framework.events import CORRUPT_COPY
-from gossipbook.log_ids import LogId, key_of_log
-from gossipbook.overlay.link import Link
-from gossipbook.overlay.remote_log import RemoteLog
+from gossipbook.gossip.framework.events import CORRUPT_COPY
+from gossipbook.gossip.overlay.link import Link
+from gossipbook.gossip.overlay.remote_log import RemoteLog
+from gossipbook.log.ids import LogId, key_of_log
 from gossipbook.peer.clock_faults import clock_fault, own_skew
+from gossipbook.peer.core.status import entries_ahead_and_behind
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.wait_notices import MAX_GAP_S, REVIEW_S, UNDELIVERED, WaitNotices
 from gossipbook.peer.waiting import NOTICE_S, Cause
-from gossipbook.peer_status import entries_ahead_and_behind
 
 REPEAT_S = 3_600.0
 """The least time between two warnings of one kind."""

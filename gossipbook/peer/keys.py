@@ -24,8 +24,8 @@ from pathlib import Path
 from gossipbook.errors import StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.peer.driver import Driver
-from gossipbook.protocol.machine import GossipProtocol
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.interface import ForeignStore, OpenStore, Store

@@ -10,17 +10,17 @@ from typing import Any
 import trio
 
 from gossipbook.errors import NotConverged, UsageError
-from gossipbook.framework.config import GossipConfig
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.identity import Keypair
 from gossipbook.log.verification import Verifier
-from gossipbook.merkle import hash_bytes
+from gossipbook.peer.core.stand_ins import dependence_on_keys, joined_by
 from gossipbook.peer.opening import open_peer
 from gossipbook.peer.peer import POLL_S, Peer
-from gossipbook.stand_ins import dependence_on_keys, joined_by
 from gossipbook.transport.link_model import Links
 from gossipbook.transport.memory import MemoryNetwork
 from gossipbook.util.contexts import single_use_context
+from gossipbook.util.merkle import hash_bytes
 from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 

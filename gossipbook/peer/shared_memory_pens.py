@@ -1,4 +1,4 @@
-"""The pens of a real machine (``signing/pens.py``): empty files in a private folder in memory.
+"""A real machine's pens (``gossip/signing/pens.py``): empty files in a private folder in memory.
 
 To take a pen is to delete its file, which only one process can do. A folder on a disk would get
 into backups, and one that others may write would let them forge a pen and fork our log. So such a

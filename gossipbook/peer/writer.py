@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 import trio
 
 from gossipbook.errors import StoreError, WriteRolledBack, WriteUndecided
-from gossipbook.framework import interface
+from gossipbook.gossip.framework import interface
 from gossipbook.histogram import Histogram
 from gossipbook.log.entry import Entry
-from gossipbook.peer_status import COMMIT_TIMES_S
+from gossipbook.peer.core.status import COMMIT_TIMES_S
 from gossipbook.replica.stored import Write
 from gossipbook.storage.environment import condition_of
 from gossipbook.storage.interface import OpenStore

@@ -18,10 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import MAX_SEQ
 from gossipbook.log.frontier import Frontier, Head, set_leaf
-from gossipbook.log_ids import LogId
-from gossipbook.merkle import hash_bytes
+from gossipbook.log.ids import LogId
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.packed.late_changes import LateChanges
+from gossipbook.util.merkle import hash_bytes
 
 _UNEVEN_TAG = b"gossipbook/1 uneven frontier"
 

@@ -3,7 +3,7 @@
     [0, key, witness]    Admit
     [1, key]             Remove
     [2, old, new]        Replace
-    [3, market]          LegacyListing, which ends the network (``revisions/legacy_listing.py``)
+    [3, market]          LegacyListing, which ends the network, as in release 0.3
     [4, market, base]    SignedListing; ``base`` is 1 + the revision that it replaces, or 0
     [5, number]          NoOp, which only causes a seal
     [6, statement, ...]  Statements; without any, a request that the witnesses repeat theirs
@@ -21,7 +21,6 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
-from gossipbook.encoding import Encodable, Item, decode, encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId, is_valid_peer_id
@@ -30,6 +29,7 @@ from gossipbook.log.seal import LEVEL
 from gossipbook.replica.levels import has_term_of_level_2
 from gossipbook.replica.member_changes import Admit, Demote, MemberChange, Remove, Replace
 from gossipbook.replica.statements import Statement, read_statement
+from gossipbook.util.encoding import Encodable, Item, decode, encode
 
 MAX_WITHDRAWAL_BYTES: Final = 64
 

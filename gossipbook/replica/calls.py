@@ -13,7 +13,7 @@ from typing import NamedTuple
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
-from gossipbook.log_ids import numbered
+from gossipbook.log.ids import numbered
 
 _CALL = Struct(">32sQQBB")
 """The fields of a ``Call``. Its length is stored minus one, so that 256 fits into a byte."""

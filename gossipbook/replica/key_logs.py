@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
-from gossipbook.log_ids import LogId, is_first_log, key_of_log
+from gossipbook.log.ids import LogId, is_first_log, key_of_log
 from gossipbook.replica.delivery import DeliveryQueue
 
 MAX_HELD_BYTES = 4_194_304
@@ -111,7 +111,7 @@ class KeyLogs:
         """Return whether a log may keep further entries that cannot be applied at once.
 
         Entries after a gap count only against others of that kind. Any relay can cause a gap, and
-        nobody waits for a key that has no room (``sync/progress.py``).
+        nobody waits for a key that has no room (``gossip/catch_up.py``).
         """
         record = self._keys.get(key_of_log(author)) if self._keys else None
         if record is None:

@@ -1,7 +1,7 @@
 """What the market needs to know of finality: who may write, and how much is final.
 
 A network without witnesses stays at seal 0 for ever, with the members of its genesis. With
-witnesses, ``sealed.py`` advances these values at each seal.
+witnesses, ``finality/replica/sealed.py`` advances these values at each seal.
 """
 
 from gossipbook.genesis import Market
@@ -26,8 +26,9 @@ class LatestSeal:
         self.checkpoint_is_due = False
         """Whether pending entries have to be applied, for a checkpoint, before the next seal."""
         self.listed: tuple[Market, ...] = ()
-        """The markets of completed legacy listings (``revisions/legacy_listing.py``). If there are
-        any, the network has ended, and a continuation replaces it.
+        """The markets of completed legacy listings
+        (``finality/replica/revisions/legacy_listing.py``). If there are any, the network has ended,
+        and a continuation replaces it.
         """
         self._set_membership(membership)
 

@@ -18,7 +18,7 @@ from gossipbook.book.repeats import with_call_ids
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import MAX_REVISIONS, Genesis, Market
 from gossipbook.log.entry import KIND_COMMANDS, Entry
-from gossipbook.log_ids import numbered
+from gossipbook.log.ids import numbered
 
 KeyedCommands: TypeAlias = tuple[tuple[Key, Instruction], ...]
 """Commands in order, each with its key."""

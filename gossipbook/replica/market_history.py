@@ -7,8 +7,8 @@ reach further back goes through the history, which knows the live market. The re
                                        ^ live.begin
 
 How the earlier commands are kept, and what is final, depends on the kind of history.
-``checkpointed_history.py`` is the kind that seals and prunes, and ``packed/history.py`` the kind
-that keeps everything.
+``finality/replica/checkpointed_history.py`` is the kind that seals and prunes, and
+``packed/history.py`` the kind that keeps everything.
 """
 
 from abc import ABC, abstractmethod

@@ -9,8 +9,8 @@ from dataclasses import fields
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
+from gossipbook.log.ids import LogId
 from gossipbook.log.pages import PagedEntries
-from gossipbook.log_ids import LogId
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import PagedState, StoredState
 from gossipbook.util.progress import Progress, stage

@@ -12,9 +12,9 @@ from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import Entry
+from gossipbook.log.ids import LogId
 from gossipbook.log.merge import merge_key
 from gossipbook.log.pages import PackedPrefix
-from gossipbook.log_ids import LogId
 from gossipbook.replica.applied import MarketProgress
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.book_recheck import Recheck

@@ -10,13 +10,13 @@ votes to record there. So the mark takes the values just below ``NEVER``::
     NEVER - 2 * 2**32 + entries         FETCHING a log of that length
     NEVER - 1 * 2**32 + milliseconds    SEARCHING, for so long
     NEVER                               the store has no record
-    above NEVER                         a last word (continuation/last_word.py)
+    above NEVER                         a last word (finality/continuation/last_word.py)
 
-``signing/store_recovery.py`` moves a store through the stages. In each of them, a witness adds
-``2**31`` while it lacks seals that a link has claimed (``consensus/seal_claims.py``).
+``gossip/signing/store_recovery.py`` moves a store through the stages. In each of them, a witness
+adds ``2**31`` while it lacks seals that a link has claimed (``finality/consensus/seal_claims.py``).
 
 Every store also keeps ``peers``. Under ``ROLL_CALL_KEY``, that holds no address, but the record of
-an unfinished roll call (``signing/roll_call.py``), or else nothing.
+an unfinished roll call (``finality/signing/roll_call.py``), or else nothing.
 """
 
 from collections.abc import Mapping

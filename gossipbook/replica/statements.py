@@ -1,4 +1,4 @@
-"""A witness's statements about names and key successions (``names/roster.py``).
+"""A witness's statements about names and key successions (``finality/replica/roster.py``).
 
 Each is a row ``[kind, key, version, value]`` of an approval.
 """
@@ -6,9 +6,9 @@ Each is a row ``[kind, key, version, value]`` of an approval.
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from gossipbook.encoding import MAX_INTEGER, Item
 from gossipbook.genesis.member_names import is_member_name
 from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
+from gossipbook.util.encoding import MAX_INTEGER, Item
 
 STATEMENTS_PER_ENTRY: Final = 370
 """The number of statements that fit into an entry: each takes at most 175 bytes."""

@@ -19,9 +19,9 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Segment
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.peer import inspection
+from gossipbook.peer.core.view import PeerView
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.peer import Peer
-from gossipbook.peer_view import PeerView
 
 LEDGER_WAIT_S = 2.0
 """Somebody is watching, and a block that other peers must send can take 20 s."""

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 from gossipbook.services.health import problems, warnings
 
 STATUS_INTERVAL_S = 10.0

@@ -7,8 +7,8 @@ So schedules without witnesses draw that story whole, for the simulator and for 
     holder               gets it     ------------- cut off ------------------ heals
     others               cut off                                confirm its log
 
-The stop is a power failure or a clean one, which leaves the log's pen (``signing/pens.py``). The
-store is then empty, or an old copy. Either way the key has signed on both sides of a partition.
+The stop is a power failure or a clean one, which leaves the log's pen (``gossip/signing/pens.py``).
+The store is then empty, or an old copy. Either way the key has signed on both sides of a partition.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,8 +17,8 @@ from typing import NamedTuple
 from gossipbook.book.commands import LimitOrder, MarketOrder
 from gossipbook.identity import short
 from gossipbook.log.entry import Entry
-from gossipbook.log_ids import LogId, numbered
-from gossipbook.peer_view import PeerView
+from gossipbook.log.ids import LogId, numbered
+from gossipbook.peer.core.view import PeerView
 from gossipbook.sim.faults import Crash, Fault, Leave, Partition
 from gossipbook.sim.schedule import Begin, End, FaultState, RunFor, Step, SubmitNowait
 

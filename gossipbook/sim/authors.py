@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from gossipbook.identity import PeerId, short
-from gossipbook.log_ids import LogId, is_first_log
+from gossipbook.log.ids import LogId, is_first_log
 from gossipbook.sim.gossiper import EntryRef
 
 STRANGER_BYTES = 6

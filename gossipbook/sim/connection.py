@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from gossipbook.framework.interface import LinkId
+from gossipbook.gossip.framework.interface import LinkId
 from gossipbook.transport.link_model import LinkModel
 
 

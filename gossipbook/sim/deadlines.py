@@ -5,7 +5,7 @@ That wait has a fixed length, so it says nothing about the network that a test t
 
 from collections.abc import Iterable
 
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 
 
 def is_deadline_paused(awake_peers: Iterable[PeerView]) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from gossipbook.genesis import Market
 from gossipbook.identity import short
 from gossipbook.log.frontier import Head
-from gossipbook.log_ids import LogId, is_first_log, numbered
+from gossipbook.log.ids import LogId, is_first_log, numbered
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.topology import Topology
 from gossipbook.transport.link_model import Partition

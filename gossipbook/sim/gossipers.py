@@ -21,12 +21,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
-from gossipbook.framework.interface import Send
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.interface import Send
+from gossipbook.gossip.overlay.link import Link
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry, EntryId, encode_run
-from gossipbook.overlay.link import Link
-from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.arrivals import entries_in
 from gossipbook.sim.authors import Authors

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from enum import Enum
 from math import inf
 
-from gossipbook.framework.interface import LinkId
+from gossipbook.gossip.framework.interface import LinkId
 from gossipbook.log.entry import Entry
-from gossipbook.log_ids import LogId
+from gossipbook.log.ids import LogId
 from gossipbook.replica.stored import Write
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.simulated_peer import SimulatedPeer

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from gossipbook.errors import RemoteError
+from gossipbook.finality.messages import decode_message
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.entry import decode_run
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.control_frames import ControlFrame
 from gossipbook.sim.gossiper import EntryRef

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable
 from typing import TypeAlias
 
 from gossipbook.errors import UsageError
+from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.targets import ChooseTargets
 from gossipbook.identity import PeerId
-from gossipbook.overlay.link import Link
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.util.annotations import signature_of

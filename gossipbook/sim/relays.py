@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from gossipbook.framework import interface
-from gossipbook.framework.interface import LinkId
-from gossipbook.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
+from gossipbook.finality.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.interface import LinkId
 from gossipbook.sim.connection import Connection
 from gossipbook.sim.counters import ClusterCounters
 from gossipbook.sim.network import Network

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from gossipbook.framework.interface import LinkId
+from gossipbook.gossip.framework.interface import LinkId
 from gossipbook.sim.wakings import Waking
 
 

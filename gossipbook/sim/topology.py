@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from gossipbook.errors import UsageError
-from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.components import TransportTraits
+from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.util.plain import plain
 
 NEVER_US = 1 << 62

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from gossipbook.finality.finality import Finality
 from gossipbook.genesis import HALTED
 from gossipbook.log.clock import hlc_milliseconds
+from gossipbook.log.ids import numbered
 from gossipbook.log.seal import ACCEPT, MAX_BACKDATING_MS, Seal
-from gossipbook.log_ids import numbered
-from gossipbook.protocol.finality import Finality
-from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.replica.stored import Write
 
 

@@ -17,7 +17,7 @@ from gossipbook.book.digest import (
 )
 from gossipbook.book.order_book import DumpedOrder
 from gossipbook.book.snapshot import decode_market
-from gossipbook.merkle import MerkleTree, hash_bytes
+from gossipbook.util.merkle import MerkleTree, hash_bytes
 
 _pack_order = Struct(">32sQHQ").pack  # author, seq, index, remaining lots
 

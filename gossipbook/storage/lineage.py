@@ -10,7 +10,7 @@ from gossipbook.identity import PeerId
 from gossipbook.replica.stored import StoredState
 
 if TYPE_CHECKING:
-    from gossipbook.continuation.migration import NextNetwork
+    from gossipbook.finality.continuation.migration import NextNetwork
 
 OTHER_GENESIS = (
     "A changed Genesis is another network. To change markets, members or witnesses and keep the "
@@ -36,8 +36,10 @@ def migrated(
     has_certificate: bool = False,
 ) -> "NextNetwork":
     """Return what switches a store from the network ``held`` to its continuation ``following``.
-    Raises StoreError, as ``continuation/migration.py`` describes.
+    Raises StoreError, as ``finality/continuation/migration.py`` describes.
     """
-    from gossipbook.continuation.migration import follow  # lazy: a continuation has witnesses
+    from gossipbook.finality.continuation.migration import (
+        follow,  # lazy: a continuation has witnesses
+    )
 
     return follow(held, stored, owner, following, has_certificate=has_certificate)

@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import groupby, islice
 from typing import BinaryIO, NamedTuple
 
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import RemoteError, StoreError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
@@ -35,13 +34,14 @@ from gossipbook.log.entry import (
     encode_run,
 )
 from gossipbook.log.fork import ForkProof
+from gossipbook.log.ids import numbered
 from gossipbook.log.merge import merge_key
 from gossipbook.log.seal import FinalSeal, Seal, Vote, pack_votes, unpack_votes
-from gossipbook.log_ids import numbered
 from gossipbook.replica.checkpoint import CHUNK_BYTES, MAX_CHUNKS, Checkpoint
 from gossipbook.replica.levels import first_level, level_after
 from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.membership import Membership, approvals_in
+from gossipbook.util.encoding import decode, encode
 
 MAGICS = tuple(b"gossipbook tape %d\n" % version for version in (2, 3, 4, 5))
 """The headers of all versions, which differ only in their roots. The last is written."""

@@ -8,9 +8,9 @@ from functools import partial
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.events import Trade
 from gossipbook.book.streaming import ClosedOrderStore, StreamingMarket
+from gossipbook.finality.replica.revisions.market_table import MarketTable
+from gossipbook.finality.replica.sealed import CheckpointInterval
 from gossipbook.log.entry import KIND_APPROVAL, Entry
-from gossipbook.replica.revisions.market_table import MarketTable
-from gossipbook.replica.sealed import CheckpointInterval
 from gossipbook.storage.legacy_tapes import with_legacy_root
 from gossipbook.storage.tape import TapeReader, TapeSeal
 

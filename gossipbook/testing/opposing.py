@@ -18,7 +18,7 @@ from gossipbook.book.order_book import BookOrder
 from gossipbook.errors import InvalidCommand, UnknownMarket
 from gossipbook.genesis import Market, Side
 from gossipbook.identity import PeerId
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 
 Target: TypeAlias = OrderId | LimitOrder | MarketOrder
 """A resting order to take, or an immediate order for which to provide a resting one."""

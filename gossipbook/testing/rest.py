@@ -20,10 +20,10 @@ from typing import Any, TypeVar
 
 import trio
 
-from gossipbook.framework.interface import HoldRoutine, Output, ReleaseRoutine
+from gossipbook.gossip.framework.interface import HoldRoutine, Output, ReleaseRoutine
+from gossipbook.gossip.routine import is_routine
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.peer import Peer
-from gossipbook.protocol.routine import is_routine
 from gossipbook.sim.faults import FaultTarget
 
 AFTER_FAULT_S = 60.0

@@ -17,7 +17,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
-from gossipbook.framework.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
+from gossipbook.gossip.framework.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
 from gossipbook.transport.join_frames import PIN_BYTES
 
 _LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")

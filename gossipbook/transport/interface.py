@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, runtime_checkable
 
-from gossipbook.framework.interface import Address
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.framework.interface import Address
 from gossipbook.identity import Keypair, PeerId
 
 __all__ = [

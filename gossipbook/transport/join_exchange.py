@@ -11,7 +11,7 @@ from typing import Protocol
 import trio
 
 from gossipbook.errors import ConnectionLost, ProtocolViolation, Unreachable
-from gossipbook.framework.interface import OTHER_RELEASE
+from gossipbook.gossip.framework.interface import OTHER_RELEASE
 from gossipbook.identity import Keypair
 from gossipbook.transport.address import HostPort
 from gossipbook.transport.certificate import dialler_context

@@ -15,12 +15,12 @@ for a link, or for another connection. This module does no I/O; ``join_exchange.
 from dataclasses import astuple, dataclass, field
 from typing import Final, TypeAlias
 
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import EncodingError
-from gossipbook.framework.interface import LINK_VERSION
 from gossipbook.genesis.file import MAX_FILE_BYTES
+from gossipbook.gossip.framework.interface import LINK_VERSION
 from gossipbook.identity import PeerId, is_valid_peer_id
 from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES
+from gossipbook.util.encoding import decode, encode
 
 PIN_BYTES: Final = 12
 """The length of the prefix by which an invitation identifies its inviter's key."""

@@ -27,11 +27,11 @@ from weakref import WeakSet
 import trio
 
 from gossipbook.errors import ConnectionLost, Unreachable, UsageError
-from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, shown
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.framework.interface import MAX_ADDRESS_BYTES, Address, shown
+from gossipbook.gossip.signing.pens import SimulatedPens
 from gossipbook.identity import Keypair, PeerId, short
 from gossipbook.randomness import SeededRandom
-from gossipbook.signing.pens import SimulatedPens
 from gossipbook.transport.handshake import PROCESS_BYTES, Hello, check_hello
 from gossipbook.transport.interface import Leg, admits_members
 from gossipbook.transport.link_model import (

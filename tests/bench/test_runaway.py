@@ -8,7 +8,7 @@ import gossipbook as gb
 from bench.worlds._cores import Core, CoreCluster, Costs, Job
 from bench.worlds._orders import GENESIS, ORDER
 from bench.worlds.runaway import Order, Room, find_peaks
-from gossipbook.framework.interface import Received
+from gossipbook.gossip.framework.interface import Received
 
 
 @pytest.mark.parametrize(("slowness", "expected_s"), [(1, 0.0042), (3, 0.0086)])

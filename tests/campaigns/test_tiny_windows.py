@@ -61,7 +61,9 @@ def test_seed_that_once_failed_passes(story):
 
 @pytest.mark.long
 def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
-    monkeypatch.setattr("gossipbook.overlay.peering.Peering._mark_excess_links", lambda _: None)
+    monkeypatch.setattr(
+        "gossipbook.gossip.overlay.peering.Peering._mark_excess_links", lambda _: None
+    )
     with pytest.raises(AssertionError, match="links that are not excess"):
         CAMPAIGNS["fuzz-tiny"].play(941732559208)
 

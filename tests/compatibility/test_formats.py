@@ -11,7 +11,7 @@ from gossipbook import genesis, identity
 from gossipbook.book.order_types import ORDER_TYPES, RESTING_TYPES
 from gossipbook.book.payload import decode_payload
 from gossipbook.errors import EncodingError
-from gossipbook.framework.interface import LINK_VERSION
+from gossipbook.gossip.framework.interface import LINK_VERSION
 from gossipbook.storage import tape
 from gossipbook.storage.sqlite import ledger_file, schema
 

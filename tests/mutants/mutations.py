@@ -20,9 +20,9 @@ import gossipbook
 
 SOURCE = Path(gossipbook.__file__).parent
 PACKAGES = (
-    *("log", "book", "replica"),
-    *("framework", "overlay", "gossip", "signing", "approvals", "sync", "consensus"),
-    *("peer", "folder"),
+    *("log", "book", "replica", "gossip", "peer"),
+    *(f"finality/{name}" for name in ("replica", "overlay", "signing", "approvals")),
+    *(f"finality/{name}" for name in ("sync", "consensus")),
 )
 
 

@@ -8,7 +8,7 @@ from reference.replay import Replay, replay_of
 import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.ledger.tree import Reference, decode_block
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 from gossipbook.replica.listing import Listing
 from gossipbook.sim import Cluster, SimulatedPeer
 from gossipbook.sim.runner import NEVER_MS

@@ -15,16 +15,16 @@ that has left once, perhaps before its store was damaged, is public, and is not 
 from collections import Counter
 from collections.abc import Iterator
 
-from gossipbook.consensus.messages import Seals, Votes
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.consensus.messages import Seals, Votes
+from gossipbook.finality.sync.checkpoints import StateVotes
+from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.framework.outbox import Message
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.seal import ACCEPT, FINAL, STATE, Vote, unpack_votes
-from gossipbook.replica.restoring import restored
 from gossipbook.replica.stored import StoredState
-from gossipbook.sync.checkpoints import StateVotes
-from gossipbook.sync.state_sync import Handovers
+from gossipbook.storage.restoring import restored
 
 
 class DurableVotes:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId
+from gossipbook.log.ids import LogId
 from gossipbook.log.seal import FINAL, SKIP, Vote
-from gossipbook.log_ids import LogId
 from gossipbook.sim.cluster import Cluster
 from gossipbook.sim.simulated_peer import SimulatedPeer
 

@@ -4,7 +4,7 @@ import pytest
 from campaigns.simulated.schedules import play_and_check
 
 import gossipbook as gb
-from gossipbook.consensus.seal_exchange import SealExchange
+from gossipbook.finality.consensus.seal_exchange import SealExchange
 from gossipbook.sim.strategies import (
     Begin,
     Crash,

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 from support.programs import ROOT
 
-from gossipbook.storage.offline_peer import open_ledger
+from gossipbook.peer.offline.stored_peer import open_ledger
 
 PAGE = (ROOT / "docs/guides/adding_witnesses.md").read_text("utf-8")
 GUIDE = PAGE.partition("## Four witnesses")[2]

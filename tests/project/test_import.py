@@ -10,7 +10,7 @@ from support.programs import run_python
 import gossipbook
 
 BOOK = {"gossipbook.book.commands"}
-PROTOCOL = BOOK | {"gossipbook.protocol.machine"}
+PROTOCOL = BOOK | {"gossipbook.peer.core.machine"}
 PEER = PROTOCOL | {"trio"}
 HEAVY = PEER | {
     "cryptography",
@@ -18,7 +18,7 @@ HEAVY = PEER | {
     "html",
     "hypothesis",
     "sqlite3",
-    "gossipbook.autopilot",
+    "gossipbook.finality.autopilot",
     "gossipbook.market_data.windows",
     "gossipbook.sim",
     "gossipbook.transport.memory",
@@ -110,7 +110,7 @@ def test_running_peer_imports_nothing() -> None:
 
 @pytest.mark.long
 def test_peer_without_witnesses_imports_nothing_that_serves_them() -> None:
-    assert not {"gossipbook.peer.final", "gossipbook.final_view"} & output_of(WITHOUT_WITNESSES)
+    assert not {"gossipbook.finality", "gossipbook.peer.final"} & output_of(WITHOUT_WITNESSES)
 
 
 def declared_value(package: str, module: str | None, name: str) -> object:

@@ -14,7 +14,7 @@ from support.programs import run_python
 from support.prompts import dialogues_in, expect, prompts_of
 
 import gossipbook as gb
-from gossipbook.storage.offline_peer import open_ledger
+from gossipbook.peer.offline.stored_peer import open_ledger
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()

@@ -14,7 +14,7 @@ from support.prompts import dialogues_in, expect, prompts_of
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.offline_peer import open_ledger
+from gossipbook.peer.offline.stored_peer import open_ledger
 
 EXAMPLE = ROOT / "examples/typed_market.py"
 PAGES = [ROOT / "docs/guides" / name for name in ("equal_peers.md", "adding_witnesses.md")]

@@ -5,11 +5,11 @@ These are replicated rules, so this model never changes. It describes each meani
 
 from contextlib import suppress
 
-from gossipbook.encoding import decode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
 from gossipbook.genesis.member_names import is_member_name
 from gossipbook.identity import is_valid_peer_id
+from gossipbook.util.encoding import decode
 
 MAX_BYTES = 65_536
 

@@ -10,7 +10,7 @@ from gossipbook.book.payload import BUY, SELL, Instruction, Placement, encode_pa
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Dependency, Entry, EntryId, sign_entry
-from gossipbook.log_ids import further_log
+from gossipbook.log.ids import further_log
 
 START_MS = 1_767_225_600_000
 GENESIS = Genesis("test", [Market("AAA"), Market("BBB")], start=START_MS)

@@ -12,10 +12,10 @@ from support.scenario import events_of
 import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import BUY, SELL
+from gossipbook.finality.replica.seal_cuts import SealCuts
 from gossipbook.genesis import time_at
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.seal_cuts import SealCuts
 
 HOST, GUEST, OTHER = range(3)
 FUNDS = gb.Funds(50, 5_000)

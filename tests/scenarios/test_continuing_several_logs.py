@@ -10,7 +10,7 @@ from support.laptops import GENESIS, ask, bid, bids_at, log_count, open_laptops
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER
 
 pytestmark = [pytest.mark.long, virtual_time]
 
@@ -208,7 +208,7 @@ async def test_store_that_is_killed_at_any_moment_signs_each_entry_once(open_sho
             return sign_entry(keypair, **fields)
 
         with monkeypatch.context() as patch:
-            patch.setattr("gossipbook.signing.own_log.sign_entry", copying)
+            patch.setattr("gossipbook.gossip.signing.own_log.sign_entry", copying)
             async with shop.visit():
                 assert len(kills) == 4
         for name in kills:

@@ -6,9 +6,9 @@ from support.repetition import repeated
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import MAX_SEQ, encode_run
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.adversaries import Equivocator
 
 

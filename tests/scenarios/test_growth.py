@@ -16,7 +16,15 @@ pytestmark = pytest.mark.long
 def lines() -> Iterator[Callable[[], int]]:
     """Return a meter of the lines executed in the books, the replica and the read API."""
     package, count = Path(gb.__file__).parent, 0
-    counted = tuple(str(package / part) for part in ("book", "replica", "ledger", "peer_view.py"))
+    parts = [
+        "book",
+        "replica",
+        "finality/replica",
+        "ledger",
+        "peer/core/view.py",
+        "peer/core/final_view.py",
+    ]
+    counted = tuple(str(package / part) for part in parts)
 
     def on_line(frame, event, argument):
         nonlocal count

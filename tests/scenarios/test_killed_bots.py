@@ -32,8 +32,8 @@ from support.virtual_time import virtual_hours
 
 import gossipbook as gb
 from gossipbook.market_data import Candle, Position
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.stored import Write
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
 

@@ -11,7 +11,9 @@ from support.lies import ORDER, Club
 import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, Placement
-from gossipbook.consensus.messages import Votes
+from gossipbook.finality.consensus.messages import Votes
+from gossipbook.finality.messages import encode_message
+from gossipbook.finality.replica import seal_builder
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds
@@ -20,8 +22,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run, sign_entry, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import FINAL
-from gossipbook.protocol.messages import encode_message
-from gossipbook.replica import key_logs, seal_builder
+from gossipbook.replica import key_logs
 from gossipbook.replica.key_logs import MAX_HELD_BYTES
 
 CHEAT = 4

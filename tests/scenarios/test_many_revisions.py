@@ -8,8 +8,8 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from bench.worlds import growth
+from gossipbook.finality.replica import checkpointer
 from gossipbook.genesis import market as market_module
-from gossipbook.replica import checkpointer
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listed_markets import Units
 from gossipbook.sim import Cluster, peer_key

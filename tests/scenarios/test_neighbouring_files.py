@@ -13,7 +13,7 @@ from unit.cli.ledgers import run
 import gossipbook as gb
 from gossipbook.cli.ledger.cursors import Cursors, save_cursors
 from gossipbook.cli.prompt.names import write_names
-from gossipbook.folder.member_folder import MemberFolder
+from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.storage.sqlite.ledger_file import LedgerFile
 
 KEYPAIR = gb.Keypair.from_seed(bytes(32))
@@ -113,6 +113,6 @@ def test_no_other_module_renames_files():
     assert {file.relative_to(package).as_posix() for file in modules} == {
         "util/disk.py",
         "storage/sqlite/files.py",  # from a ``draft_path``
-        "storage/backup.py",  # this and the next from a new temporary folder
+        "peer/offline/backup.py",  # this and the next from a new temporary folder
         "experiments/launch.py",
     }

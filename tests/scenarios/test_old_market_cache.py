@@ -20,11 +20,11 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.peer.cache_keeper import WRITE_GAP_S
+from gossipbook.peer.offline.backup import back_up
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.packed.packer import Packer
-from gossipbook.replica.restoring import restored_for_peer
 from gossipbook.sim.corruption import _corrupt_book
-from gossipbook.storage.backup import back_up
+from gossipbook.storage.restoring import restored_for_peer
 from gossipbook.storage.sqlite import cache_file
 from gossipbook.storage.sqlite.reader import Reader
 

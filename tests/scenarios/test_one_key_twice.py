@@ -20,7 +20,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log_ids import count_before
+from gossipbook.log.ids import count_before
 from gossipbook.randomness import SeededRandom
 
 pytestmark = virtual_time

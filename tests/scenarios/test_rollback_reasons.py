@@ -9,9 +9,9 @@ import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.genesis import time_at
-from gossipbook.replica.restoring import new_replica
 from gossipbook.services.web.feed import MarketFeed
 from gossipbook.sim import Cluster, peer_key
+from gossipbook.storage.restoring import new_replica
 
 WITNESS, SELLER, BUYER = 0, 1, 2
 START_MS = 1_767_225_600_000

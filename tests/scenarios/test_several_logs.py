@@ -9,8 +9,8 @@ from support.virtual_time import virtual_hours
 
 import gossipbook as gb
 from gossipbook.gossip.push import PushGossip
-from gossipbook.signing import head_check, pens
-from gossipbook.storage.backup import back_up
+from gossipbook.gossip.signing import head_check, pens
+from gossipbook.peer.offline.backup import back_up
 
 pytestmark = [virtual_hours, pytest.mark.long]
 

@@ -10,8 +10,8 @@ from support.repetition import repeated
 from support.scenario import events_of, limit
 
 import gossipbook as gb
+from gossipbook.finality.messages import Chunk, GetChunk, decode_message, encode_message
 from gossipbook.gossip.fetching import News
-from gossipbook.protocol.messages import Chunk, GetChunk, decode_message, encode_message
 from gossipbook.services.health import problems
 from gossipbook.sim import Cluster
 

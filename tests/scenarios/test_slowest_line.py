@@ -6,9 +6,9 @@ from support.repetition import repeated
 from support.scenario import events_of, limit
 
 import gossipbook as gb
+from gossipbook.finality.messages import decode_message
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.seal import pack_votes
-from gossipbook.protocol.messages import decode_message
 from gossipbook.sim import Cluster
 
 pytestmark = pytest.mark.long

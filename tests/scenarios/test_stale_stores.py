@@ -32,7 +32,7 @@ from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log_ids import located
+from gossipbook.log.ids import located
 from gossipbook.randomness import SeededRandom
 
 pytestmark = virtual_time

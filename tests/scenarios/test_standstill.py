@@ -7,10 +7,10 @@ from support.virtual_time import virtual_hours, virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.finality.messages import Seals
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import News
-from gossipbook.overlay.pings import Pong
-from gossipbook.protocol.messages import Seals
+from gossipbook.gossip.overlay.pings import Pong
 
 GENESIS = gb.Genesis("standstill", [gb.Market("TEA")])
 LINK = gb.Link(latency=(0.02, 0.02))

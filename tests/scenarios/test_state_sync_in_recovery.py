@@ -6,8 +6,8 @@ from oracles.judge import watch
 from support.lies import Club, trade_at
 
 import gossipbook as gb
+from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.replica.stored import NEVER
-from gossipbook.sync.state_sync import Handovers
 
 pytestmark = pytest.mark.long
 

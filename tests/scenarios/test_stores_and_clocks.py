@@ -9,10 +9,10 @@ from support.scenario import cluster_of, events_of, limit, trade
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.consensus.messages import Seals
+from gossipbook.finality.consensus.messages import Seals
+from gossipbook.finality.messages import encode_message
+from gossipbook.log.ids import count_before
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote, pack_votes
-from gossipbook.log_ids import count_before
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.checkers import check_no_false_forks
 
 # ------------------------------------------------------------------ disks

@@ -12,7 +12,7 @@ from support.tiny_windows import tiny_windows
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.peer.offline.stored_peer import read_store
 
 pytestmark = [pytest.mark.long, virtual_time]
 

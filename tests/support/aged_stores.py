@@ -18,7 +18,7 @@ from gossipbook.book.payload import (
 from gossipbook.genesis import time_at
 from gossipbook.log.entry import KIND_APPROVAL, Entry, signed_header
 from gossipbook.log.fork import ForkProof, prove_fork
-from gossipbook.log_ids import numbered
+from gossipbook.log.ids import numbered
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import LogFile

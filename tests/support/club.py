@@ -7,7 +7,7 @@ from support.protocol_driver import key
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 
 TEA = gb.Market("TEA")
 GENESIS = gb.Genesis("club", [TEA], [key(1).peer_id], witnesses=[key(1).peer_id], quorum="majority")

@@ -6,10 +6,10 @@ from unittest.mock import patch
 from support.geneses import with_witness_terms
 
 import gossipbook as gb
-from gossipbook.framework.config import MAX_FRAME_BYTES
+from gossipbook.finality.messages import decode_message, encode_message, kind_of
+from gossipbook.gossip.framework.config import MAX_FRAME_BYTES
 from gossipbook.log.seal import STATE, Vote
-from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.messages import decode_message, encode_message, kind_of
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.replica.checkpoint import CheckpointCertificate, parse_checkpoint
 
 ANN, BOB, OLD, GUEST, LATE = range(5)
@@ -90,7 +90,9 @@ class Market(gb.sim.Cluster):
         """Leave the guest running alone, without the earlier handovers."""
         self.leave(BOB)
         self.invite(GUEST)
-        with patch("gossipbook.sync.earlier_handovers.EarlierHandovers._may_ask", lambda *_: False):
+        with patch(
+            "gossipbook.finality.sync.earlier_handovers.EarlierHandovers._may_ask", lambda *_: False
+        ):
             self.run_for(5)
             assert self.peers[GUEST].caught_up
             self.leave(ANN)

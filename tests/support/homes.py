@@ -7,7 +7,7 @@ from support.scenario import limit
 from support.trio_peers import PeerTasks, until
 
 import gossipbook as gb
-from gossipbook.merkle import hash_bytes
+from gossipbook.util.merkle import hash_bytes
 
 HOMES = ("home1", "home2", "home3", "home4")
 

@@ -11,7 +11,7 @@ from campaigns.folders.machines import Machine, Process, without_sockets
 from support.permissions import FILE_TICK_S
 
 import gossipbook as gb
-from gossipbook.folder import joining
+from gossipbook.peer.folder import joining
 
 ORDER = gb.LimitOrder("DEMO", "buy", price=1, quantity=1)
 

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import trio
 
 import gossipbook as gb
-from gossipbook.signing.pens import SimulatedPens
+from gossipbook.gossip.signing.pens import SimulatedPens
 
 GENESIS = gb.Genesis("laptops", [gb.Market("TEA")])
 

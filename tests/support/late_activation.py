@@ -9,7 +9,7 @@ from typing import Any
 
 from support.levels import delay_activation
 
-from gossipbook.framework import interface
+from gossipbook.gossip.framework import interface
 from gossipbook.replica.replica import Replica
 from gossipbook.sim import Cluster, SentMessage, SimulatedPeer
 from gossipbook.sim.driver import Driver

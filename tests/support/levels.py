@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from unittest.mock import patch
 
-from gossipbook.consensus import activation
-from gossipbook.consensus.activation import Activation
+from gossipbook.finality.consensus import activation
+from gossipbook.finality.consensus.activation import Activation
 from gossipbook.log.seal import LEVEL
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 
@@ -42,7 +42,7 @@ def delay_activation(peer, *, until: Callable[[], bool]) -> None:
 
 def approving_at_level_0():
     """Return a context in which a listing is signed before activation, as by release 0.15."""
-    return patch("gossipbook.protocol.approvals.needs_activation", lambda *_: False)
+    return patch("gossipbook.finality.plans.needs_activation", lambda *_: False)
 
 
 async def first_seal(peer) -> None:

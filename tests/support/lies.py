@@ -1,8 +1,8 @@
 """A simulated network in which a test rewrites the messages of chosen peers by hand."""
 
 import gossipbook as gb
-from gossipbook.framework.interface import Send
-from gossipbook.protocol.messages import decode_message, encode_message
+from gossipbook.finality.messages import decode_message, encode_message
+from gossipbook.gossip.framework.interface import Send
 
 ORDER = gb.LimitOrder("TEA", "buy", price=10, quantity=1)
 

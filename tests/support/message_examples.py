@@ -4,12 +4,29 @@
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
 
 from gossipbook.book.order_types import IOC
-from gossipbook.consensus.witness_status import CannotVote
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.consensus.witness_status import CannotVote
+from gossipbook.finality.messages import (
+    Chunk,
+    GetChunk,
+    GetHandovers,
+    GetSeals,
+    Handovers,
+    Seals,
+    StateVotes,
+    Votes,
+)
+from gossipbook.finality.overlay.tunnels import Seeking, TunnelCall
+from gossipbook.finality.sync.block_exchange import Block, GetBlock
+from gossipbook.finality.sync.totals_download import GetSums, SumsPart
 from gossipbook.genesis import Genesis, Market
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.overlay.peer_exchange import Peers
+from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
+from gossipbook.gossip.overlay.pings import Ping, Pong
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.log.entry import KIND_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
@@ -25,31 +42,14 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
-from gossipbook.merkle import EMPTY_ROOT
-from gossipbook.overlay.peer_exchange import Peers
-from gossipbook.overlay.peering import Goodbye, KeyInUse
-from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.overlay.tunnels import Seeking, TunnelCall
-from gossipbook.protocol.messages import (
-    Chunk,
-    GetChunk,
-    GetHandovers,
-    GetSeals,
-    Handovers,
-    Seals,
-    StateVotes,
-    Votes,
-)
 from gossipbook.replica.approval_payload import encode_change, encode_listing
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.member_changes import Admit
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import new_replica
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
-from gossipbook.signing.head_check import YourHead
-from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.totals_download import GetSums, SumsPart
+from gossipbook.storage.restoring import new_replica
+from gossipbook.util.merkle import EMPTY_ROOT
 
 ALICE, BOB = TestAuthor(1), TestAuthor(2)
 BOB.write(sell(6_400_001, 200), hlc=at(1_000))

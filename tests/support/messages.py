@@ -1,10 +1,10 @@
 """Handmade messages of a simulated cluster, whose peers 0 to 3 have ``KEYS``."""
 
 import gossipbook as gb
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim import SentMessage
 from gossipbook.sim.authors import Authors
 from gossipbook.sim.control_frames import ControlEncoder

@@ -10,7 +10,7 @@ from reference.authors import START_MS
 from support.trio_peers import keypair, until
 
 import gossipbook as gb
-from gossipbook.framework.outbox import Outbox
+from gossipbook.gossip.framework.outbox import Outbox
 from gossipbook.replica.packed.packer import Packer
 
 GENESIS = gb.Genesis("old", [gb.Market("TEA"), gb.Market("RYE")], witnesses=[])

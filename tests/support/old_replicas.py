@@ -15,7 +15,7 @@ from gossipbook.log.entry import Entry
 from gossipbook.replica.packed import blocks
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed.segment import Segment
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 PACE_MS = 2_000
 """The time between two entries. It exceeds the tiny window of recent ones."""

@@ -2,12 +2,12 @@
 
 from reference.authors import GENESIS, START_MS, TestAuthor
 
-from gossipbook.framework.config import GossipConfig
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.signing.guard import ClockCheck, KeyState, SigningGuard
+from gossipbook.gossip.signing.own_log import InFlight, OwnLog
+from gossipbook.gossip.signing.pens import SimulatedPens, Writer
 from gossipbook.log.clock import Instant, NetworkClock
-from gossipbook.replica.restoring import new_replica
-from gossipbook.signing.guard import ClockCheck, KeyState, SigningGuard
-from gossipbook.signing.own_log import InFlight, OwnLog
-from gossipbook.signing.pens import SimulatedPens, Writer
+from gossipbook.storage.restoring import new_replica
 
 WITNESSED = GENESIS.changed(witnesses=[TestAuthor(9).author])
 """A network in which each key has one log."""

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 from support.programs import ROOT
 
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.peer.offline.stored_peer import read_store
 
 EXAMPLE = ROOT / "examples/plain_market.py"
 ORDERS_PER_START = 10

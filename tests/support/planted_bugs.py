@@ -5,7 +5,7 @@ from typing import NamedTuple
 from hypothesis import HealthCheck, Phase, seed, settings
 
 from gossipbook import testing
-from gossipbook.signing.pens import SimulatedPens
+from gossipbook.gossip.signing.pens import SimulatedPens
 
 
 class Finding(NamedTuple):

@@ -2,7 +2,7 @@
 
 from dataclasses import fields
 
-from gossipbook.consensus.messages import Seals
+from gossipbook.finality.consensus.messages import Seals
 from gossipbook.log.seal import FINAL, Seal, Vote, pack_votes
 from gossipbook.replica.stored import StoredState
 

@@ -17,7 +17,7 @@ from support.scenario import GENESIS, limit
 from support.trio_peers import PeerTasks, keypair
 
 import gossipbook as gb
-from gossipbook.log_ids import count_before
+from gossipbook.log.ids import count_before
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 
 CONVERGENCE_TIMEOUT_S = 60

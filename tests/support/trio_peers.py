@@ -14,9 +14,9 @@ from support.scenario import GENESIS
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.messages import decode_message, encode_message
+from gossipbook.gossip.framework.outbox import Message
 from gossipbook.peer.connections import FRAME_PREFIX
-from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.transport.interface import Connection
 
 POLL_S = 0.01

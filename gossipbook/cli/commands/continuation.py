@@ -9,9 +9,9 @@ from gossipbook.cli.common.alone import ALONE_RULE
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.common.progress import showing_stages
 from gossipbook.cli.common.terms import describe_changes, describe_markets
+from gossipbook.peer.offline.continuation import continue_network, last_word
+from gossipbook.peer.offline.stored_peer import open_ledger
 from gossipbook.replica.checkpoint import CheckpointCertificate
-from gossipbook.storage.continuation import continue_network, last_word
-from gossipbook.storage.offline_peer import open_ledger
 from gossipbook.util.progress import Progress
 
 STORE = click.Path(exists=True, dir_okay=False, readable=True)

@@ -11,10 +11,10 @@ import trio
 from gossipbook.cli.commands.member import run_member
 from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.start_failure import report_start_failure
-from gossipbook.folder import joining
-from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.saved_address import Default
 from gossipbook.peer.final.invitation import Invitation
+from gossipbook.peer.folder import joining
+from gossipbook.peer.folder.member_folder import MemberFolder
+from gossipbook.peer.folder.saved_address import Default
 from gossipbook.util.printing import print_to_stderr
 
 NO_DISCOVERY = (

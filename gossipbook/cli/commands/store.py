@@ -21,11 +21,16 @@ from gossipbook.cli.prompt.members import answer_members
 from gossipbook.cli.prompt.names import load_names
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
-from gossipbook.storage.backup import CorruptStore, back_up
+from gossipbook.peer.offline.backup import CorruptStore, back_up
+from gossipbook.peer.offline.signature_check import check_signatures, is_complete
+from gossipbook.peer.offline.stored_peer import (
+    StoredPeer,
+    open_ledger,
+    open_whole_store,
+    read_store,
+)
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
-from gossipbook.storage.offline_peer import StoredPeer, open_ledger, open_whole_store, read_store
-from gossipbook.storage.signature_check import check_signatures, is_complete
 from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.tape import write_tape
 from gossipbook.util.disk import remove_drafts, writing

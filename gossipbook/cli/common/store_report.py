@@ -9,13 +9,13 @@ import click
 import gossipbook as gb
 from gossipbook.book.snapshot import decode_market
 from gossipbook.cli.common.output import print_lines, table
-from gossipbook.log_ids import key_of_log
+from gossipbook.log.ids import key_of_log
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
+from gossipbook.peer.offline.signature_check import is_complete
+from gossipbook.peer.offline.stored_peer import StoredPeer
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
 from gossipbook.services.json_fields import pick
-from gossipbook.storage.offline_peer import StoredPeer
-from gossipbook.storage.signature_check import is_complete
 from gossipbook.storage.sqlite.archive import earlier_copies
 from gossipbook.storage.sqlite.files import absolute
 

@@ -25,9 +25,9 @@ from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import Reference, Roots, Span, anchors_within, block_id, decode_block
 from gossipbook.market_data.exact import ZERO, add, multiply
 from gossipbook.peer.final import inspection as final_inspection
+from gossipbook.peer.offline.stored_peer import StoredLedger
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.services.json_fields import Fields, exact
-from gossipbook.storage.offline_peer import StoredLedger
 
 Amounts = dict[PeerId, list[Decimal]]
 """By author: the quantities bought and sold, and the cash spent and received."""

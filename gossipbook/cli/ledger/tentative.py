@@ -13,7 +13,7 @@ from gossipbook.cli.ledger.source import require_intact
 from gossipbook.genesis import ms_at
 from gossipbook.ledger.query import Query
 from gossipbook.peer import inspection
-from gossipbook.storage.offline_peer import StoredPeer, read_store
+from gossipbook.peer.offline.stored_peer import StoredPeer, read_store
 
 TENTATIVE_COLUMNS = (*TradeRow._fields[:-1], "state")
 TENTATIVE_WARNING = "these trades are tentative: a late order may change or remove any of them"

@@ -17,8 +17,8 @@ from gossipbook.cli.common.genesis_toml import read_members
 from gossipbook.genesis.member_names import name_key, normalized_name
 from gossipbook.genesis.network import stored_names
 from gossipbook.peer import inspection
-from gossipbook.peer_view import PeerView
-from gossipbook.replica.names.directory import with_suffix
+from gossipbook.peer.core.view import PeerView
+from gossipbook.replica.directory import with_suffix
 from gossipbook.util.disk import write_file
 from gossipbook.util.toml import read_table
 

@@ -6,8 +6,8 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.network_options import DEFAULT_NAME, as_options
-from gossipbook.needs_witnesses import GET_A_HOST, no_finality
 from gossipbook.peer import inspection
+from gossipbook.peer.core.needs_witnesses import GET_A_HOST, no_finality
 from gossipbook.peer.final.invitation import address_for_guests
 from gossipbook.transport.address import is_loopback, parse
 

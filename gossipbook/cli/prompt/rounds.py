@@ -10,7 +10,7 @@ from typing import Literal
 
 from gossipbook.cli.common.output import Line, table
 from gossipbook.peer import inspection
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 from gossipbook.services.json_fields import market_state
 
 OVER = ("closed", "halted")

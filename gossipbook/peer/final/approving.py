@@ -4,8 +4,8 @@ A peer that is behind signs a proposal at once, but draws no conclusion from its
 that a change is unnecessary, nor that it has been made or lost, nor that a request is still
 pending. docs/design/approvals.md follows a listing through all steps.
 
-The peer is *current* once it has all seals as of the call (``sync/freshness.py``). Until then, the
-call depends on what the old state says:
+The peer is *current* once it has all seals as of the call (``gossip/freshness.py``). Until then,
+the call depends on what the old state says:
 
 - The change is in effect already. With ``wait``, the call catches up and decides again. It returns
   at once only if no seal can undo the change: a listed symbol with ``if_absent``, or a retired key.
@@ -15,13 +15,14 @@ call depends on what the old state says:
   is current. If the goal was reached only by revisions that were undone before the call, it
   approves the listing anew.
 - The request is still pending. The call gives a catch-up the same time. If the peer is still
-  behind, ``approvals/held_answers.py`` keeps the answer.
+  behind, ``finality/approvals/held_answers.py`` keeps the answer.
 
 Before the halt of a patient market, and before it ends a key while such a market is open, the call
-fetches what the members that are online hold (``approvals/late_orders.py``).
+fetches what the members that are online hold (``finality/approvals/late_orders.py``).
 
-At a volunteer, ``autopilot/intents.py`` decides the outcome, so that it holds across a change of
-seats. Without a seat, the call first catches up, and always waits, since nothing counts until then.
+At a volunteer, ``finality/autopilot/intents.py`` decides the outcome, so that it holds across a
+change of seats. Without a seat, the call first catches up, and always waits, since nothing counts
+until then.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -30,21 +31,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossipbook.approvals.approving import (
-    AWAITS_ACTIVATION,
-    awaits_expiries,
-    unblocked_approval,
-    why_open,
-)
-from gossipbook.approvals.goals import (
-    Goal,
-    ListingGoal,
-    SymbolGoal,
-    goal_of,
-    has_missed,
-    is_permanent,
-)
-from gossipbook.approvals.own_approvals import Outcome
 from gossipbook.errors import (
     CLOSED,
     RETRYABLE_ERRORS,
@@ -53,12 +39,22 @@ from gossipbook.errors import (
     UsageError,
     WriteUndecided,
 )
-from gossipbook.genesis import Market
-from gossipbook.identity import short
-from gossipbook.peer.driver import Driver
-from gossipbook.peer.final.conditions import EXPIRY_S, final_replica, finality_of
-from gossipbook.peer.waiting import Cause
-from gossipbook.protocol.approvals import (
+from gossipbook.finality.approvals.approving import (
+    AWAITS_ACTIVATION,
+    awaits_expiries,
+    unblocked_approval,
+    why_open,
+)
+from gossipbook.finality.approvals.goals import (
+    Goal,
+    ListingGoal,
+    SymbolGoal,
+    goal_of,
+    has_missed,
+    is_permanent,
+)
+from gossipbook.finality.approvals.own_approvals import Outcome
+from gossipbook.finality.plans import (
     NOT_CAUGHT_UP,
     Change,
     Plan,
@@ -71,13 +67,18 @@ from gossipbook.protocol.approvals import (
     voids_late_orders,
     why_absence_is_unknown,
 )
+from gossipbook.finality.replica.revisions.market_table import MAX_PENDING
+from gossipbook.genesis import Market
+from gossipbook.identity import short
+from gossipbook.peer.driver import Driver
+from gossipbook.peer.final.conditions import EXPIRY_S, final_replica, finality_of
+from gossipbook.peer.waiting import Cause
 from gossipbook.replica.approval_payload import Withdrawal, decode_approval
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.requested import requested_at
-from gossipbook.replica.revisions.market_table import MAX_PENDING
 
 if TYPE_CHECKING:
-    from gossipbook.autopilot.intents import Intent
+    from gossipbook.finality.autopilot.intents import Intent
 
 CATCH_UP_S = 10.0
 """The longest wait for a catch-up that is under way, by a call that can also end without one."""

@@ -4,9 +4,9 @@ the clocks of this witness and its links form two halves, so nobody is outvoted
 this member's time is ahead of the witnesses', or seems so if it has no link to one
 """
 
-from gossipbook.framework.events import describe_offset
+from gossipbook.gossip.framework.events import describe_offset
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
 
 
 def witness_clock_fault(peer: PeerView) -> str | None:

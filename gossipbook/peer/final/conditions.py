@@ -10,7 +10,6 @@ from typing import cast
 
 import trio
 
-from gossipbook.approvals.own_approvals import Outcome
 from gossipbook.book.commands import Command, LimitOrder, MarketOrder, ReplaceOrder
 from gossipbook.book.payload import Instruction, to_instructions
 from gossipbook.errors import (
@@ -24,22 +23,23 @@ from gossipbook.errors import (
     UnknownMarket,
     WriteUndecided,
 )
-from gossipbook.framework.events import is_host_away, until_host_returns
+from gossipbook.finality.approvals.own_approvals import Outcome
+from gossipbook.finality.finality import Finality
+from gossipbook.finality.overlay.mesh import mesh_digest
+from gossipbook.finality.replica.closes import CloseWatch, is_halted_for_good
+from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.genesis import Market
+from gossipbook.gossip.framework.events import is_host_away, until_host_returns
+from gossipbook.gossip.overlay.flow_control import slowest_round_trip_us
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import MAX_BACKDATING_MS
-from gossipbook.overlay.flow_control import slowest_round_trip_us
-from gossipbook.overlay.mesh import mesh_digest
 from gossipbook.peer.conditions import until_caught_up
+from gossipbook.peer.core.receipts import Receipt
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.waiting import Cause, Change
-from gossipbook.protocol.finality import Finality
-from gossipbook.receipts import Receipt
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
-from gossipbook.replica.closes import CloseWatch, is_halted_for_good
 from gossipbook.replica.own_orders import awaits_listing
-from gossipbook.replica.sealed_replica import SealedReplica
 
 CATCH_UP_S = 10.0
 CATCH_UP_TRIPS = 8

@@ -4,10 +4,10 @@
 
 import logging
 
-from gossipbook.consensus.witness_status import ONLINE_US
-from gossipbook.framework.events import until_host_returns
+from gossipbook.finality.consensus.witness_status import ONLINE_US
 from gossipbook.genesis import Genesis
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.gossip.framework.events import until_host_returns
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.peer.final import inspection
 from gossipbook.peer.final.clock_faults import witness_clock_fault
 from gossipbook.peer.final.conditions import finality_of, why_meeting_is_awaited
@@ -160,6 +160,8 @@ class AutopilotNotice:
 
 
 def _is_founded_by_volunteer(origin: Genesis) -> bool:
-    """Return whether this is a genesis that ``folder/founding.py`` writes only with the option."""
+    """Return whether this is a genesis that ``peer/folder/founding.py`` writes only with the
+    option.
+    """
     is_named_after_market = [market.symbol for market in origin.markets] == [origin.name]
     return origin.quorum == "majority" and len(origin.members or ()) == 1 and is_named_after_market

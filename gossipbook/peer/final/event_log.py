@@ -16,7 +16,10 @@ import logging
 from collections.abc import Callable
 from dataclasses import asdict
 
-from gossipbook.framework.events import (
+from gossipbook.finality.signing.fair_share import FloodWatch
+from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
+from gossipbook.finality.signing.throttle import THROTTLED
+from gossipbook.gossip.framework.events import (
     ApprovalRequested,
     FellBehind,
     FinalityResumed,
@@ -30,9 +33,6 @@ from gossipbook.framework.events import (
 )
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.event_log import IS_EVENT, EventLog
-from gossipbook.signing.fair_share import FloodWatch
-from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
-from gossipbook.signing.throttle import THROTTLED
 from gossipbook.util.lasting_problems import Problem
 
 _peer = logging.getLogger("gossipbook.peer")

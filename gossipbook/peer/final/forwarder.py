@@ -1,7 +1,7 @@
 """The relay's data plane: forwards encrypted bytes between two witnesses' connections.
 
-Each leg of a tunnel has a task. ``overlay/junction.py`` decides which legs are accepted and paired,
-when they expire, and how fast they are read.
+Each leg of a tunnel has a task. ``finality/overlay/junction.py`` decides which legs are accepted
+and paired, when they expire, and how fast they are read.
 """
 
 import logging
@@ -11,11 +11,11 @@ from contextlib import suppress
 import trio
 
 from gossipbook.errors import ConnectionLost
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Input, TunnelRequested
+from gossipbook.finality.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
+from gossipbook.finality.overlay.tunnels import Tunnels
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.interface import Input, TunnelRequested
 from gossipbook.identity import short
-from gossipbook.overlay.junction import CALL_AGAIN_US, Junction, JunctionLeg
-from gossipbook.overlay.tunnels import Tunnels
 from gossipbook.transport.interface import Leg, TunnelEndpoint
 
 log = logging.getLogger("gossipbook.links")

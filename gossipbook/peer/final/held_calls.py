@@ -10,8 +10,8 @@ So ``exposure`` counts a call wherever it waits, and ``cancel_orders`` covers it
   does not wait for it, and warns.
 - A refused call waits to be repeated, in ``peer/submissions.py``. ``cancel_orders`` repeats it at
   once, and raises its error if that fails.
-- A queued call waits to be signed and stored, in ``signing/own_log.py``. ``cancel_orders`` waits
-  for it, and exempts it from backpressure.
+- A queued call waits to be signed and stored, in ``gossip/signing/own_log.py``.
+  ``cancel_orders`` waits for it, and exempts it from backpressure.
 
 The first two kinds are *held*. All other reads describe the log, which has none of these calls yet.
 """

@@ -12,27 +12,27 @@ from typing import Any, NamedTuple
 from gossipbook.book.commands import OrderId
 from gossipbook.book.holdings import endowment_of
 from gossipbook.book.snapshot import decode_market
-from gossipbook.framework.events import FloodDetected, WitnessStatus, is_merely_unlinked
-from gossipbook.framework.interface import PUBLIC
+from gossipbook.finality.replica.replica import SealedReplica, as_sealed
+from gossipbook.finality.replica.roster import RosterProposal
+from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
+from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.genesis import Funds, Market, time_at
+from gossipbook.gossip.framework.events import FloodDetected, WitnessStatus, is_merely_unlinked
+from gossipbook.gossip.framework.interface import PUBLIC
+from gossipbook.gossip.overlay.status_flags import StatusFlag
+from gossipbook.gossip.signing.guard import OTHER_COPY
 from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.peer.core.view import PeerView
 from gossipbook.peer.final import conditions, inviter
 from gossipbook.peer.final.invitation import Invitation
 from gossipbook.peer.final.invitation_table import Issued
 from gossipbook.peer.peer import Peer
-from gossipbook.peer_view import PeerView
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.member_changes import MemberChange
-from gossipbook.replica.names.roster import RosterProposal
-from gossipbook.replica.sealed_replica import SealedReplica, as_sealed
 from gossipbook.replica.trade_sums import TradeTotals
-from gossipbook.signing.guard import OTHER_COPY
-from gossipbook.signing.recovery_wait import AWAITS_MEMBERS
-from gossipbook.sync.missing_handovers import STUCK
 
 # ---------------------------------------------------------------- seals and witnesses
 

@@ -12,17 +12,19 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossipbook.approvals.own_approvals import Outcome, statements_among
 from gossipbook.errors import (
     GossipbookError,
     NotAMember,
     PeerClosed,
     UsageError,
 )
-from gossipbook.framework.interface import LOOPBACK, PUBLIC
+from gossipbook.finality.approvals.own_approvals import Outcome, statements_among
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.genesis.member_names import name_key, normalized_name
+from gossipbook.gossip.framework.interface import LOOPBACK, PUBLIC
 from gossipbook.identity import Keypair, PeerId, short
-from gossipbook.needs_witnesses import NEEDS_NO_INVITATION
+from gossipbook.peer.core.needs_witnesses import NEEDS_NO_INVITATION
+from gossipbook.peer.core.view import PeerView
 from gossipbook.peer.driver import Driver
 from gossipbook.peer.final.approving import failure, sign_approval
 from gossipbook.peer.final.conditions import finality_of, until_log_is_sealed
@@ -34,12 +36,10 @@ from gossipbook.peer.final.invitation import (
 )
 from gossipbook.peer.final.invitation_table import InvitationTable, Issued, require_usable
 from gossipbook.peer.inspection import find_key
-from gossipbook.peer_view import PeerView
 from gossipbook.replica.approval_payload import Payload
+from gossipbook.replica.directory import with_suffix
 from gossipbook.replica.member_changes import Admit, MemberChange, Name, Replace, new_key
 from gossipbook.replica.membership import MAX_APPROVALS
-from gossipbook.replica.names.directory import with_suffix
-from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.replica.statements import Kind
 from gossipbook.transport.address import HostPort, is_private, parse, scope_of_host
 from gossipbook.transport.join_frames import (
@@ -54,7 +54,7 @@ from gossipbook.transport.moving import can_move, on_move
 from gossipbook.util.limits import drop_oldest
 
 if TYPE_CHECKING:
-    from gossipbook.autopilot.intents import Intent
+    from gossipbook.finality.autopilot.intents import Intent
 
 RETIRED = "your key is retired"
 """The beginning of a refusal by which a guest recognizes that its membership has ended."""

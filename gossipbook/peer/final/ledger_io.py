@@ -8,7 +8,7 @@ from typing import Literal
 import trio
 
 from gossipbook.errors import PeerClosed, StoreError
-from gossipbook.framework import interface
+from gossipbook.gossip.framework import interface
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.storage.environment import BUSY, condition_of, explain
 from gossipbook.storage.interface import LedgerStore

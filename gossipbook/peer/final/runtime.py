@@ -15,11 +15,16 @@ from gossipbook.book.commands import OrderId
 from gossipbook.errors import (
     PeerClosed,
 )
-from gossipbook.final_view import FinalView, with_found_fills
-from gossipbook.framework import interface
+from gossipbook.finality.plans import encode_approval
+from gossipbook.finality.signing.backpressure import Pressure
+from gossipbook.finality.signing.throttle import THROTTLED
+from gossipbook.gossip.framework import interface
 from gossipbook.identity import PeerId
 from gossipbook.ledger.order_fills import SEARCH_LIMIT_S, FillSearch
 from gossipbook.ledger.query import LedgerPage, Query
+from gossipbook.peer.core.final_view import FinalView, with_found_fills
+from gossipbook.peer.core.receipts import OrderResult, Receipt
+from gossipbook.peer.core.view import checked_cursor
 from gossipbook.peer.final import conditions
 from gossipbook.peer.final.approving import ApproveCall, sign_approval
 from gossipbook.peer.final.billing import Billing
@@ -32,14 +37,9 @@ from gossipbook.peer.final.ledger_io import LedgerIo
 from gossipbook.peer.final.stopping import Stop
 from gossipbook.peer.final.store import FinalStore
 from gossipbook.peer.peer import Peer
-from gossipbook.peer_view import checked_cursor
-from gossipbook.protocol.approvals import encode_approval
-from gossipbook.receipts import OrderResult, Receipt
 from gossipbook.replica.approval_payload import Withdrawal
 from gossipbook.replica.listing import ListMarket
 from gossipbook.replica.member_changes import MemberChange, Name
-from gossipbook.signing.backpressure import Pressure
-from gossipbook.signing.throttle import THROTTLED
 
 PROGRESS_S = 10.0
 """The interval between log lines about the progress of a state sync."""

@@ -17,13 +17,13 @@ from math import inf
 
 import trio
 
-from gossipbook.framework import interface
-from gossipbook.overlay.link import Link
+from gossipbook.finality.replica.closes import halted_orders_expire_ms
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.overlay.link import Link
 from gossipbook.peer.driver import DEPARTURE_S, Driver
 from gossipbook.peer.final.conditions import EXPIRY_S, final_replica, finality_of
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.peer.final.forwarder import Forwarder
-from gossipbook.replica.closes import halted_orders_expire_ms
 
 STEP_DOWN_S = 11.0
 """The time that a closing volunteer gets to give up its seat, and to hand over. One second of it

@@ -4,14 +4,14 @@ following a continuation, and its migration if a listing of release 0.3 has ende
 
 import logging
 
-from gossipbook.continuation.losses import Losses
-from gossipbook.continuation.migration import listed_network, replica_of
 from gossipbook.errors import StoreError
+from gossipbook.finality.continuation.losses import Losses
+from gossipbook.finality.continuation.migration import listed_network, replica_of
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.checkpoint import Checkpoint
-from gossipbook.replica.sealed_replica import as_sealed
 from gossipbook.storage.interface import LedgerStore, OpenStore
 from gossipbook.storage.memory_ledger import MemoryLedger
 from gossipbook.util.visible_warnings import print_if_unconfigured

@@ -12,9 +12,9 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.outcomes import Totals
 from gossipbook.log.clock import hlc_counter
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
-from gossipbook.merkle import MerkleTree
 from gossipbook.replica.listed_markets import KeyedCommands
 from gossipbook.replica.market import MarketReplica
+from gossipbook.util.merkle import MerkleTree
 
 MARKET_COST_US = 100
 COMMAND_COST_US = 4

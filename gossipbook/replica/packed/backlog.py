@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
+from gossipbook.log.ids import LogId, located
 from gossipbook.log.merge import log_of
-from gossipbook.log_ids import LogId, located
 from gossipbook.replica.packed.rows import Row, key_of, pack_rows, split, unpack_rows
 
 

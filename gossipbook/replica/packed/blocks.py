@@ -11,7 +11,7 @@ from gossipbook.book.export import Commands, RestoredCommands, Results
 from gossipbook.book.reports import BareTrade
 from gossipbook.genesis import Market
 from gossipbook.genesis.amounts import multiples_of
-from gossipbook.log_ids import LogId
+from gossipbook.log.ids import LogId
 from gossipbook.replica.packed.compression import pack_columns, unpack_columns
 from gossipbook.replica.packed.rows import (
     Row,

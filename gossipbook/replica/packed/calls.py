@@ -7,7 +7,7 @@ from zlib import crc32
 
 from gossipbook.errors import EncodingError
 from gossipbook.log.entry import Entry
-from gossipbook.log_ids import numbered
+from gossipbook.log.ids import numbered
 
 _ID_BYTES = 8
 

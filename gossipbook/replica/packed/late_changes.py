@@ -2,8 +2,8 @@
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, MergeKey
+from gossipbook.log.ids import LogId, located
 from gossipbook.log.merge import merge_key
-from gossipbook.log_ids import LogId, located
 from gossipbook.replica.market import NEVER, Update
 from gossipbook.replica.packed.backlog import Backlog
 from gossipbook.replica.packed.history import PackedHistory

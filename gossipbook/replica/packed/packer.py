@@ -19,7 +19,7 @@ from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.frontier import Frontier
-from gossipbook.log_ids import LogId, key_of_log
+from gossipbook.log.ids import LogId, key_of_log
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck

@@ -11,7 +11,7 @@ from itertools import accumulate
 
 from gossipbook.book.digest import MarketDigest
 from gossipbook.log.author_log import AuthorLog
-from gossipbook.log_ids import LogId
+from gossipbook.log.ids import LogId
 from gossipbook.replica.divergence.book_recheck import (
     MARKET_COST_US,
     BookRecheck,

@@ -23,8 +23,8 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.reports import Reports
 from gossipbook.book.undone import changed_between
 from gossipbook.log.entry import MergeKey
+from gossipbook.log.ids import LogId
 from gossipbook.log.merge import log_of
-from gossipbook.log_ids import LogId
 from gossipbook.replica.market import Changes, Update
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
 from gossipbook.replica.packed.blocks import decode_range

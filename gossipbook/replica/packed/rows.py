@@ -12,7 +12,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
 from gossipbook.replica.listed_markets import Revision
 from gossipbook.replica.packed.compression import pack_columns, unpack_columns
 

@@ -31,12 +31,11 @@ from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.book.repeats import HASH_BITS, HASH_MASK
-from gossipbook.encoding import Encodable
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, key_of_log, located
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER, LogId, key_of_log, located
 from gossipbook.replica.market import CorruptHistory
 from gossipbook.replica.packed.blocks import Block, decode_blocks, pack_results
 from gossipbook.replica.packed.compression import pack, unpack
@@ -60,6 +59,7 @@ from gossipbook.replica.packed.tables import (
     rows_within,
 )
 from gossipbook.replica.packed.windows import Windows
+from gossipbook.util.encoding import Encodable
 
 RECORDS_PER_COMMAND = 4
 """A block ends early once it has this many records for each command of a full one, so that a sweep

@@ -17,7 +17,7 @@ from gossipbook.book.repeats import HASH_BITS
 from gossipbook.genesis import Market
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER, LogId, is_first_log, key_of_log, located
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER, LogId, is_first_log, key_of_log, located
 from gossipbook.replica.market import CorruptHistory, UnsealedPast
 from gossipbook.replica.packed.call_index import CallIndex
 from gossipbook.replica.packed.compression import pack, unpack

@@ -18,19 +18,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from gossipbook.encoding import Encodable, decode, encode
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, EntryId
 from gossipbook.log.frontier import Head
+from gossipbook.log.ids import FurtherLogId, LogId, is_log_id, key_of_log
 from gossipbook.log.pages import Page, add_to_pages
-from gossipbook.log_ids import FurtherLogId, LogId, is_log_id, key_of_log
 from gossipbook.replica.market import MarketReplica
 from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.rows import logs_in, pack_rows, rows_of
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
+from gossipbook.util.encoding import Encodable, decode, encode
 
 _PAGES, _CALLS, _SEGMENT, _SNAPSHOT, _ROWS = range(5)
 

@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from gossipbook.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
+from gossipbook.gossip.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
 from gossipbook.peer import inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion

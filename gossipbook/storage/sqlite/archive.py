@@ -22,7 +22,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import restore_entry
-from gossipbook.log_ids import LogId
+from gossipbook.log.ids import LogId
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.storage.sqlite.files import (
     READ_ERRORS,

@@ -27,7 +27,7 @@ from blake3 import blake3
 
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
-from gossipbook.log_ids import located, numbered
+from gossipbook.log.ids import located, numbered
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.storage.sqlite.cached_rows import Cached
 from gossipbook.storage.sqlite.schema import AuthorRow

@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from gossipbook.log.ids import LogId
 from gossipbook.log.pages import PackedPrefix
-from gossipbook.log_ids import LogId
 from gossipbook.replica.packed.summary import LogSummary, Summary
 from gossipbook.storage.sqlite.schema import AuthorRow, checksum_of
 

@@ -56,7 +56,7 @@ from gossipbook.util.plain import plain_arguments
 from gossipbook.util.trio_only import require_trio
 
 if TYPE_CHECKING:
-    from gossipbook.continuation.losses import Losses
+    from gossipbook.finality.continuation.losses import Losses
 
 log = logging.getLogger("gossipbook.storage")
 

@@ -12,8 +12,8 @@ import trio
 from campaigns.folders.machines import current_process
 from nacl import bindings
 
-from gossipbook.autopilot.presence import Presence
-from gossipbook.protocol.machine import GossipProtocol
+from gossipbook.finality.autopilot.presence import Presence
+from gossipbook.peer.core.machine import GossipProtocol
 
 PRICES_US = {
     (GossipProtocol, "handle"): 150,  # with its share of the driver, the links and the store

@@ -23,8 +23,8 @@ from support.levels import install_current_rules
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.log.seal import UpgradeSeal
-from gossipbook.overlay.status_flags import StatusFlag
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.testing.player import Player
 

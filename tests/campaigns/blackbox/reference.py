@@ -21,8 +21,8 @@ from reference.revisions import RevisedMarket
 import gossipbook as gb
 from gossipbook.book.payload import Instruction, decode_calls
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
+from gossipbook.log.ids import numbered
 from gossipbook.log.seal import NO_SEAL
-from gossipbook.log_ids import numbered
 from gossipbook.market_data import Position
 from gossipbook.replica.approval_payload import Tag, decode_approvals
 from gossipbook.replica.final_position import unpack_position

@@ -52,7 +52,7 @@ from support.tiny_windows import with_tiny_windows
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.book.payload import Placement
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.sim import filler
 from gossipbook.sim.schedule import Step
 from gossipbook.util.disk import scratch_folder

@@ -12,9 +12,9 @@ from campaigns.blackbox.floods import (
 from campaigns.blackbox.history import Violation
 from support.repetition import soak_except
 
-from gossipbook.signing.backpressure import SealBackpressure
-from gossipbook.signing.fair_share import FloodWatch
-from gossipbook.signing.throttle import Throttle
+from gossipbook.finality.signing.backpressure import SealBackpressure
+from gossipbook.finality.signing.fair_share import FloodWatch
+from gossipbook.finality.signing.throttle import Throttle
 
 pytestmark = pytest.mark.long
 

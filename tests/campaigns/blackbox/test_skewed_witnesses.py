@@ -5,7 +5,7 @@ from campaigns.blackbox.governance import Governance
 from campaigns.blackbox.run import case_of, check_case, play_skewed_cases
 
 import gossipbook as gb
-from gossipbook.overlay.witness_time import WitnessClockSync
+from gossipbook.finality.overlay.witness_time import WitnessClockSync
 
 pytestmark = pytest.mark.long
 

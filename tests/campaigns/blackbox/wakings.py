@@ -13,8 +13,8 @@ from campaigns.blackbox.tap import Tap
 from oracles.wakings import TIE_MS, early_dates
 
 from gossipbook import testing
-from gossipbook.framework.interface import Persist
 from gossipbook.genesis import ms_at
+from gossipbook.gossip.framework.interface import Persist
 from gossipbook.peer.driver import Driver
 from gossipbook.sim.wakings import Waking
 from gossipbook.testing.counterparties import HEAD_START_S

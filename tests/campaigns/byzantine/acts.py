@@ -25,28 +25,28 @@ from campaigns.byzantine.oracles import require
 import gossipbook as gb
 from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import BUY, MAX_PAYLOAD_BYTES, Placement, encode_payload
-from gossipbook.consensus.activation import NO_TOTALS
-from gossipbook.encoding import MAX_INTEGER, encode
+from gossipbook.finality.consensus.activation import NO_TOTALS
+from gossipbook.finality.messages import encode_message
+from gossipbook.finality.replica.roster import MAX_STATEMENTS
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
+from gossipbook.gossip.overlay.peer_exchange import MAX_PEERS, Peers
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
+from gossipbook.log.ids import further_log
 from gossipbook.log.seal import UpgradeSeal
-from gossipbook.log_ids import further_log
-from gossipbook.merkle import hash_bytes
-from gossipbook.overlay.peer_exchange import MAX_PEERS, Peers
-from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
     REPEAT_REQUEST,
     Withdrawal,
     encode_change,
 )
-from gossipbook.replica.names.roster import MAX_STATEMENTS
 from gossipbook.replica.statements import STATEMENTS_PER_ENTRY
 from gossipbook.sim.network import address_of
+from gossipbook.util.encoding import MAX_INTEGER, encode
+from gossipbook.util.merkle import hash_bytes
 
 FRAME_BYTES = 100_000
 FRAME_ENTRIES = 256

@@ -10,9 +10,9 @@ from typing import Literal, NamedTuple, get_args, get_origin, get_type_hints
 
 from campaigns.byzantine.forms import FORMS, Approval, Commands, Entry
 
+from gossipbook.finality.messages import NUMBERS
 from gossipbook.identity import PeerId
-from gossipbook.log_ids import LogId
-from gossipbook.protocol.messages import NUMBERS
+from gossipbook.log.ids import LogId
 
 SIGNED_ROOTS = (Entry, Commands, Approval)
 

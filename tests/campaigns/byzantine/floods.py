@@ -9,7 +9,7 @@ from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.oracles import LEAST_BYTES_PER_S, RECOVERY_S, require
 
 import gossipbook as gb
-from gossipbook.overlay.status_flags import StatusFlag
+from gossipbook.gossip.overlay.status_flags import StatusFlag
 
 FLOOD_S = 5
 """Enough to notice a flood, and to halve its rate to below the least one."""

@@ -15,7 +15,6 @@ from gossipbook.book.payload import (
     decode_calls,
     encode_payload,
 )
-from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import (
     _SIGNATURE_PREFIX,
@@ -26,6 +25,7 @@ from gossipbook.log.entry import (
 )
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.seal import Seal, UpgradeSeal, Vote, pack_votes, unpack_votes
+from gossipbook.util.encoding import MAX_INTEGER, decode, encode
 
 
 class Signer(NamedTuple):

@@ -23,16 +23,16 @@ from oracles.judge import judge
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES, SELL, Cancellation, Placement, encode_payload
-from gossipbook.encoding import MAX_INTEGER
+from gossipbook.finality.messages import kind_of
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.signing.head_check import MAX_FURTHER_HEADS, YourHead
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, encode_run, sign_entry
 from gossipbook.log.frontier import Head
-from gossipbook.log_ids import MAX_FURTHER_LENGTH, further_log, key_of_log, numbered
-from gossipbook.protocol.messages import kind_of
+from gossipbook.log.ids import MAX_FURTHER_LENGTH, further_log, key_of_log, numbered
 from gossipbook.replica.key_logs import MAX_HELD_BYTES, MAX_HOLDING_LOGS
-from gossipbook.signing.head_check import MAX_FURTHER_HEADS, YourHead
 from gossipbook.sim.adversaries import LATEST_HLC, Adversary
+from gossipbook.util.encoding import MAX_INTEGER
 
 MARKET = "TEA"
 HONEST, LIAR = (0, 1, 2), 3

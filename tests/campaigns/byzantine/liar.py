@@ -8,10 +8,10 @@ from campaigns.byzantine.forms import Entry
 from campaigns.byzantine.mutations import Mutator
 from campaigns.byzantine.rewriter import Rewriter
 
+from gossipbook.finality.messages import KINDS, NUMBERS, decode_message, encode_message
+from gossipbook.gossip.overlay.pings import Pong
+from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.log.entry import sign_entry
-from gossipbook.overlay.pings import Pong
-from gossipbook.overlay.status_flags import StatusFlag, ping_token
-from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 
 OFFER_BIT = ping_token(StatusFlag.CORRECTED_CLOCK, 0, mesh=0)
 TRICKLE_GAP_S = 15

@@ -5,7 +5,9 @@ from importlib import import_module
 
 PACKAGES = (
     *("book", "ledger", "log", "replica"),
-    *("framework", "overlay", "gossip", "signing", "approvals", "sync", "consensus"),
+    *("gossip", "gossip.framework", "gossip.overlay", "gossip.signing"),
+    *(f"finality.{name}" for name in ("replica", "overlay", "signing", "approvals")),
+    *(f"finality.{name}" for name in ("sync", "consensus")),
 )
 LARGEST_COUNT = 2_048
 """Exceeding a higher limit on a number of items takes too long for a simulated run."""

@@ -4,8 +4,8 @@ from collections import defaultdict
 
 from campaigns.byzantine.fields import FIELDS
 
-from gossipbook.log_ids import is_log_id
-from gossipbook.overlay.status_flags import StatusFlag, ping_token
+from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
+from gossipbook.log.ids import is_log_id
 
 MUTATIONS = {
     "message": ("withhold", "delay", "trickle", "replay", "volunteer"),

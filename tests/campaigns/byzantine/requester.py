@@ -14,7 +14,7 @@ from support.club import GENESIS, ORDER
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.approvals.stating import name_approval
+from gossipbook.finality.approvals.stating import name_approval
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
     Withdrawal,

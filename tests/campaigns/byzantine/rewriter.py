@@ -8,17 +8,17 @@ from campaigns.byzantine.forms import FORMS, Run
 from campaigns.byzantine.limits import COUNTS
 
 from gossipbook.book.payload import decode_calls
-from gossipbook.encoding import MAX_INTEGER
 from gossipbook.errors import GossipbookError
-from gossipbook.framework.config import MAX_FRAME_BYTES
+from gossipbook.finality.messages import Votes, decode_message, encode_message
+from gossipbook.finality.overlay.tunnels import Seeking
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.config import MAX_FRAME_BYTES
 from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, decode_run, encode_run
 from gossipbook.log.frontier import Head
+from gossipbook.log.ids import further_log
 from gossipbook.log.seal import SKIP, Seal, Vote
-from gossipbook.log_ids import further_log
-from gossipbook.merkle import hash_bytes
-from gossipbook.overlay.tunnels import Seeking
-from gossipbook.protocol.messages import Votes, decode_message, encode_message
+from gossipbook.util.encoding import MAX_INTEGER
+from gossipbook.util.merkle import hash_bytes
 
 EXTENTS = {
     "max": (MAX_INTEGER, 2**62 - 1, 2**32 - 1, 255),

@@ -14,9 +14,9 @@ from campaigns.byzantine.sweep import field_shards
 from gossipbook import Keypair
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, decode_payload, encode_payload
+from gossipbook.finality.messages import NUMBERS, Block, Votes, encode_message
 from gossipbook.gossip.forks import GetIds
 from gossipbook.log.seal import ACCEPT, NO_SEAL, Seal, Vote
-from gossipbook.protocol.messages import NUMBERS, Block, Votes, encode_message
 
 NETWORK_ID = bytes(32)
 LIAR, OTHER = (Keypair.from_seed(bytes([n]) * 32) for n in (1, 2))

@@ -11,7 +11,7 @@ from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import PROTOCOL
 from support.repetition import soak_except
 
-from gossipbook.signing import fair_share, throttle
+from gossipbook.finality.signing import fair_share, throttle
 
 FLOODED = World(heavy_author=TRADER, checkpoint_every=CHECKPOINT_EVERY_IN_FLOOD)
 NO_PONGS = Rule("Pong", "withhold", since="change")

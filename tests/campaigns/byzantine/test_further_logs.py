@@ -4,10 +4,10 @@ import pytest
 from campaigns.byzantine.further_logs import LIES, play_seed
 from campaigns.byzantine.oracles import Violation
 
-from gossipbook.framework.claims import ClaimTimer
+from gossipbook.gossip.framework.claims import ClaimTimer
+from gossipbook.gossip.signing.objections import LengthClaims
 from gossipbook.replica import key_logs
 from gossipbook.replica.key_logs import KeyLogs
-from gossipbook.signing.objections import LengthClaims
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
 from support.repetition import repeated
 
-from gossipbook.overlay import witness_time
+from gossipbook.finality.overlay import witness_time
 from gossipbook.sim.network import Network
 
 pytestmark = pytest.mark.long

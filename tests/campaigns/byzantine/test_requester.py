@@ -5,9 +5,9 @@ from campaigns.blackbox.history import Violation
 from campaigns.byzantine import requester
 from campaigns.byzantine.requester import ACTS, NO_OLD, NO_SEATS, play_requests
 
-from gossipbook.autopilot import requests
-from gossipbook.autopilot.pilot import Autopilot
-from gossipbook.autopilot.requests import Requests
+from gossipbook.finality.autopilot import requests
+from gossipbook.finality.autopilot.pilot import Autopilot
+from gossipbook.finality.autopilot.requests import Requests
 from gossipbook.replica.member_changes import MemberChange
 
 pytestmark = pytest.mark.long

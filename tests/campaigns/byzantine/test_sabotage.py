@@ -6,15 +6,15 @@ from campaigns.byzantine.sweep import act_shards, play_fields
 from support.repetition import repeated
 
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.consensus.activation import Activation
-from gossipbook.framework.claims import ClaimTimer
+from gossipbook.finality.consensus.activation import Activation
+from gossipbook.finality.replica.revisions.market_table import MarketTable
+from gossipbook.gossip.framework.claims import ClaimTimer
+from gossipbook.gossip.overlay.address_table import AddressTable
+from gossipbook.gossip.signing.head_check import HeadCheck
+from gossipbook.gossip.signing.objections import LengthClaims
 from gossipbook.log.seal import is_certificate
 from gossipbook.log.void_entries import VoidEntries
-from gossipbook.overlay.address_table import AddressTable
 from gossipbook.replica.delivery import DeliveryQueue
-from gossipbook.replica.revisions.market_table import MarketTable
-from gossipbook.signing.head_check import HeadCheck
-from gossipbook.signing.objections import LengthClaims
 
 pytestmark = pytest.mark.long
 
@@ -67,7 +67,7 @@ def test_sweep_finds_unbounded_held_back_entries(monkeypatch):
 
 
 def test_sweep_finds_statement_that_holds_on_the_word_of_one_witness(monkeypatch):
-    monkeypatch.setattr("gossipbook.replica.names.roster.statements_needed", lambda _: 1)
+    monkeypatch.setattr("gossipbook.finality.replica.roster.statements_needed", lambda _: 1)
     assert first_violated_oracle(play_shard("misstatements, witness")) == "roster"
 
 

@@ -10,16 +10,16 @@ from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import replaced, wrapped
 from support.repetition import repeated
 
-from gossipbook.consensus.absence import Absence
-from gossipbook.consensus.eligibility import Eligibility
-from gossipbook.consensus.engine import ConsensusEngine
-from gossipbook.framework import events
-from gossipbook.framework.claims import ClaimPauses
-from gossipbook.framework.sole_witness import SoleWitness
-from gossipbook.overlay.clock_sync import ClockSync
-from gossipbook.overlay.witness_time import WitnessClockSync
-from gossipbook.replica.seal_builder import MAX_CLOCK_ERROR_MS
-from gossipbook.signing.head_check import HeadCheck
+from gossipbook.finality.consensus.absence import Absence
+from gossipbook.finality.consensus.eligibility import Eligibility
+from gossipbook.finality.consensus.engine import ConsensusEngine
+from gossipbook.finality.overlay.witness_time import WitnessClockSync
+from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
+from gossipbook.finality.sole_witness import SoleWitness
+from gossipbook.gossip.framework import events
+from gossipbook.gossip.framework.claims import ClaimPauses
+from gossipbook.gossip.overlay.clock_sync import ClockSync
+from gossipbook.gossip.signing.head_check import HeadCheck
 
 pytestmark = pytest.mark.long
 

@@ -30,8 +30,8 @@ from campaigns.crash.journal import (
 from gossipbook.book.payload import decode_payload, encode_payload
 from gossipbook.identity import short
 from gossipbook.log.entry import NO_ENTRY, Entry, signature_is_valid
+from gossipbook.log.ids import numbered
 from gossipbook.log.seal import ACCEPT, STATE, Seal
-from gossipbook.log_ids import numbered
 from gossipbook.replica.replica import Replica
 
 

@@ -41,7 +41,7 @@ from campaigns.crash.trader import Trader
 from trio.testing import MockClock
 
 import gossipbook as gb
-from gossipbook.consensus.eligibility import Fact
+from gossipbook.finality.consensus.eligibility import Fact
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, decode_run
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S

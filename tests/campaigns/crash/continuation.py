@@ -40,7 +40,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Cancellation, decode_payload
 from gossipbook.log.entry import decode_run
 from gossipbook.log.seal import STATE
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.storage.sqlite.reader import owner_of
 
 SCENARIOS = ("prepare", "continuing", "following", "listing", "last-word")

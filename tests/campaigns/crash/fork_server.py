@@ -26,7 +26,7 @@ TESTS = Path(__file__).parents[2]
 HANG_TIMEOUT_S = 60.0
 """The time after which a process that is still running is considered hung."""
 
-PRELOADED = ("gossipbook.peer.open_peers", "gossipbook.storage.continuation")
+PRELOADED = ("gossipbook.peer.open_peers", "gossipbook.peer.offline.continuation")
 """Modules that gossipbook imports on first use, so that every forked process would import them."""
 
 

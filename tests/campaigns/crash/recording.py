@@ -12,15 +12,15 @@ from collections.abc import Iterable
 from campaigns.crash.journal import Journal, Voted
 
 import gossipbook as gb
-from gossipbook.consensus.messages import Votes
-from gossipbook.framework.interface import Input, Output, Received
+from gossipbook.finality.consensus.messages import Votes
+from gossipbook.finality.messages import decode_message
+from gossipbook.finality.sync.checkpoints import StateVotes
+from gossipbook.gossip.framework.interface import Input, Output, Received
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry, encode_run
+from gossipbook.log.ids import numbered
 from gossipbook.log.verification import Verifier
-from gossipbook.log_ids import numbered
-from gossipbook.protocol.messages import decode_message
-from gossipbook.sync.checkpoints import StateVotes
 
 
 class RecordingVerifier(Verifier):

@@ -22,7 +22,7 @@ from support.repetition import repeated
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealedLog
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 TRIES = 60
 """The maximum number of cases per mutation, since not every case exposes the bug."""

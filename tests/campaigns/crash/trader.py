@@ -27,7 +27,7 @@ from campaigns.crash.journal import (
 
 import gossipbook as gb
 from gossipbook.book.payload import decode_payload, encode_payload, to_instructions, user_command
-from gossipbook.log_ids import located
+from gossipbook.log.ids import located
 
 SHORT_TIMEOUT_S = 0.005
 """The short timeout that one ``submit`` call in ten is given, so that it may be cancelled."""

@@ -9,8 +9,8 @@ import trio
 
 import gossipbook as gb
 from gossipbook import aio
-from gossipbook.folder import route_transport
 from gossipbook.peer.final import stopping
+from gossipbook.peer.folder import route_transport
 from gossipbook.services import lan
 from gossipbook.transport.address import parse
 

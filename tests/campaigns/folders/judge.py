@@ -15,10 +15,10 @@ from campaigns.folders.conflicts import ALL_LOST, Conflict, Run
 from campaigns.folders.machines import Process, current_process
 from campaigns.folders.signatures import SEALS, Act, Signature, Signatures
 
-from gossipbook.consensus.seal_push import SealPush
-from gossipbook.continuation import state
-from gossipbook.signing.head_check import HeadCheck
-from gossipbook.signing.own_log import OwnLog
+from gossipbook.finality.consensus.seal_push import SealPush
+from gossipbook.finality.continuation import state
+from gossipbook.gossip.signing.head_check import HeadCheck
+from gossipbook.gossip.signing.own_log import OwnLog
 
 MARKET = "TEA"
 

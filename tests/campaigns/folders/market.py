@@ -14,9 +14,9 @@ from campaigns.folders.steps import Step
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
-from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.watermark import Watermark
-from gossipbook.signing.first_state import FolderState
+from gossipbook.gossip.signing.first_state import FolderState
+from gossipbook.peer.folder.member_folder import MemberFolder
+from gossipbook.peer.folder.watermark import Watermark
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)

@@ -16,14 +16,25 @@ from campaigns.fuzz.pool import NOW_MS, Pool
 from reference.authors import at, buy, fresh
 
 from gossipbook.book.payload import encode_payload
-from gossipbook.consensus.witness_status import CannotVote
-from gossipbook.framework.outbox import Message
+from gossipbook.finality import messages
+from gossipbook.finality.consensus.witness_status import CannotVote
+from gossipbook.finality.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
+from gossipbook.finality.replica.seal_builder import SealBuilder
+from gossipbook.finality.sync.block_exchange import Block, GetBlock
+from gossipbook.finality.sync.totals_download import GetSums, SumsPart
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.overlay.peer_exchange import Peers
+from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
+from gossipbook.gossip.overlay.pings import Ping, Pong
+from gossipbook.gossip.overlay.status_flags import StatusFlag
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head
+from gossipbook.log.ids import LogId, further_log
 from gossipbook.log.seal import (
     NO_SEAL,
     SKIP,
@@ -35,20 +46,9 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
-from gossipbook.log_ids import LogId, further_log
-from gossipbook.overlay.peer_exchange import Peers
-from gossipbook.overlay.peering import Goodbye, KeyInUse
-from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.overlay.status_flags import StatusFlag
-from gossipbook.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
-from gossipbook.protocol import messages
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.key_logs import MAX_HOLDING_LOGS
-from gossipbook.replica.seal_builder import SealBuilder
-from gossipbook.signing.head_check import YourHead
-from gossipbook.sync.block_exchange import Block, GetBlock
-from gossipbook.sync.totals_download import GetSums, SumsPart
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")

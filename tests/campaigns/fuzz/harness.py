@@ -30,29 +30,29 @@ from support.readers import Reader
 
 from gossipbook.book.payload import Instruction
 from gossipbook.errors import RemoteError
-from gossipbook.framework import interface
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import MAX_ADDRESS_BYTES, Address, LinkId
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.messages import decode_message
+from gossipbook.finality.messages import encode_message as encoded
+from gossipbook.finality.sync.block_exchange import Block, GetBlock
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.interface import MAX_ADDRESS_BYTES, Address, LinkId
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.signing.first_state import Start
+from gossipbook.gossip.signing.pens import SimulatedPens
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry, EntryId, decode_run
+from gossipbook.log.ids import numbered
 from gossipbook.log.verification import Verifier
-from gossipbook.log_ids import numbered
-from gossipbook.peer_view import PeerView
-from gossipbook.protocol.machine import GossipProtocol
-from gossipbook.protocol.messages import decode_message
-from gossipbook.protocol.messages import encode_message as encoded
+from gossipbook.peer.core.machine import GossipProtocol
+from gossipbook.peer.core.view import PeerView
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
-from gossipbook.signing.first_state import Start
-from gossipbook.signing.pens import SimulatedPens
 from gossipbook.sim.simulated_peer import SimulatedStore
-from gossipbook.sync.block_exchange import Block, GetBlock
 from gossipbook.util.limits import drop_oldest
 
 VERIFIER = Verifier()

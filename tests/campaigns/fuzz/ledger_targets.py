@@ -18,19 +18,19 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.book.snapshot import decode_market
-from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.errors import EncodingError, HistoryForgotten, RemoteError, UsageError
+from gossipbook.finality.replica.history.missed_orders import MissedOrders
+from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.genesis import Funds, Genesis, Market, time_at
 from gossipbook.ledger.query import Query, Reading
 from gossipbook.ledger.rows import MAX_ROWS, Rows, encode_rows
 from gossipbook.ledger.tree import Roots, block_id, decode_block, pack_references
-from gossipbook.merkle import hash_bytes
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MARKER, Extension
-from gossipbook.replica.history.missed_orders import MissedOrders
-from gossipbook.replica.restoring import new_replica
-from gossipbook.replica.sealed_replica import SealedReplica
+from gossipbook.storage.restoring import new_replica
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
+from gossipbook.util.encoding import MAX_INTEGER, decode, encode
+from gossipbook.util.merkle import hash_bytes
 
 OWNER = WITNESSES[0].author
 EXTENDED = UPGRADED.checkpoints[-1]

@@ -25,7 +25,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry, signed_header
 from gossipbook.log.fork import prove_fork
-from gossipbook.log_ids import LogId, is_first_log
+from gossipbook.log.ids import LogId, is_first_log
 
 NOW_MS = 10_000
 """The start time of scripts, relative to the network's start."""

@@ -27,21 +27,21 @@ from support.message_examples import ALICE, BOB, EXAMPLES, OTHER
 from gossipbook.book.events import Carried
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Learn
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.messages import encode_message
+from gossipbook.finality.sync.block_exchange import Block, GetBlock
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.anti_entropy import AllHeads, GetHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import GetIds, Ids
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.interface import Learn
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.overlay.pings import Ping, Pong
+from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
-from gossipbook.log_ids import located
-from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.overlay.status_flags import StatusFlag, ping_token
-from gossipbook.protocol.messages import encode_message
+from gossipbook.log.ids import located
 from gossipbook.sim.checkers import check_books, check_replay
-from gossipbook.sync.block_exchange import Block, GetBlock
 
 A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
 ATTACKERS = (11, 12, 13, 14, 15)

@@ -43,14 +43,13 @@ from gossipbook.book.order_types import IOC, POST_ONLY
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement, encode_payload
 from gossipbook.book.snapshot import decode_market
 from gossipbook.book.trade_columns import TradeColumns
-from gossipbook.continuation.last_word import LastWord
-from gossipbook.encoding import encode
+from gossipbook.finality.continuation.last_word import LastWord
+from gossipbook.finality.messages import encode_message
 from gossipbook.identity import Keypair
 from gossipbook.ledger.rows import encode_rows
 from gossipbook.ledger.tree import Segment, Span, append, block_id, pack_references
 from gossipbook.log.entry import encode_run
 from gossipbook.log.seal import Seal, SealId, pack_votes
-from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.extension import Approval, MarketLedger
@@ -59,6 +58,7 @@ from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames
 from gossipbook.transport.framing import framed
 from gossipbook.transport.handshake import Hello, encode_proof, encode_refusal
+from gossipbook.util.encoding import encode
 
 ORDERS = (
     Placement(0, BUY, price=100, quantity=3, order_type=POST_ONLY, expires_ms=1 << 40),

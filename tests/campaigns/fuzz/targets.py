@@ -30,8 +30,6 @@ from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, decode_calls, encode_payload
-from gossipbook.continuation.last_word import LastWord
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import (
     BadSignature,
     EncodingError,
@@ -41,6 +39,10 @@ from gossipbook.errors import (
     StoreError,
     UsageError,
 )
+from gossipbook.finality.continuation.last_word import LastWord
+from gossipbook.finality.messages import decode_message, encode_message
+from gossipbook.finality.replica.revisions.revising import revised
+from gossipbook.finality.replica.roster import Roster
 from gossipbook.genesis import Genesis
 from gossipbook.genesis.member_names import is_member_name, normalized_name
 from gossipbook.identity import PeerId
@@ -57,7 +59,6 @@ from gossipbook.log.entry import (
 from gossipbook.log.fork import ForkProof, fork_seq
 from gossipbook.log.seal import FinalSeal, Seal, UpgradeSeal, pack_votes, unpack_votes
 from gossipbook.peer.final.invitation import Invitation
-from gossipbook.protocol.messages import decode_message, encode_message
 from gossipbook.replica.approval_payload import (
     LegacyListing,
     SignedListing,
@@ -66,10 +67,8 @@ from gossipbook.replica.approval_payload import (
     encode_change,
     encode_statements,
 )
+from gossipbook.replica.directory import find_member
 from gossipbook.replica.member_changes import MemberChange
-from gossipbook.replica.names.directory import find_member
-from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.revisions.revising import revised
 from gossipbook.services.web.decoding import decode_body
 from gossipbook.services.web.requests import NewOrder
 from gossipbook.storage.sqlite.cache_file import MARK, read_cache, write_cache
@@ -87,6 +86,7 @@ from gossipbook.transport.handshake import (
     refusal_of,
 )
 from gossipbook.transport.join_frames import Knock, Request, decode_frame, encode_frame, is_knock
+from gossipbook.util.encoding import decode, encode
 from gossipbook.util.text import check_nesting
 from gossipbook.util.times import parse_time
 from gossipbook.util.toml import parse_table

@@ -28,8 +28,8 @@ from campaigns.fuzz.targets import MAX_BYTES, TARGETS
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossipbook.encoding import decode
 from gossipbook.transport.framing import framed
+from gossipbook.util.encoding import decode
 
 REGRESSIONS = Path(__file__).parent / "regressions"
 DECODERS = [name for name in TARGETS if name != "protocol"]

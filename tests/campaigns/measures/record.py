@@ -17,10 +17,10 @@ import cbor2
 import gossipbook as gb
 from gossipbook.experiments.worlds._traffic import Traffic
 from gossipbook.experiments.worlds._watching import Books, Roots, Trades
-from gossipbook.framework import interface
+from gossipbook.finality.messages import KINDS
+from gossipbook.gossip.framework import interface
 from gossipbook.log.entry import decode_run
-from gossipbook.peer_view import PeerView
-from gossipbook.protocol.messages import KINDS
+from gossipbook.peer.core.view import PeerView
 
 
 class Frame(NamedTuple):

@@ -12,7 +12,7 @@ import trio
 from campaigns.open.judge import MARKET, Judge
 
 import gossipbook as gb
-from gossipbook.signing.pens import SimulatedPens
+from gossipbook.gossip.signing.pens import SimulatedPens
 from gossipbook.testing.cluster import _PoweredNetwork
 from gossipbook.testing.disk import Disk
 from gossipbook.testing.host import Host

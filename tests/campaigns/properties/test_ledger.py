@@ -20,13 +20,13 @@ from support.scenario import limit
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement, in_units
-from gossipbook.consensus.engine import ConsensusEngine
+from gossipbook.finality.consensus.engine import ConsensusEngine
+from gossipbook.finality.replica.history.unwritten_blocks import UnwrittenBlocks
+from gossipbook.finality.replica.revisions.market_table import MarketTable
+from gossipbook.finality.sync.pruning import Pruning
 from gossipbook.log.seal import Seal, UpgradeSeal
-from gossipbook.replica.history.unwritten_blocks import UnwrittenBlocks
-from gossipbook.replica.revisions.market_table import MarketTable
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.sim.adversaries import Adversary
-from gossipbook.sync.pruning import Pruning
 
 
 @pytest.mark.long
@@ -127,7 +127,7 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         10,
     ),
     "resting orders are not converted": (
-        "replica.revisions.revising.converted",
+        "finality.replica.revisions.revising.converted",
         lambda part, *_: part,
         0,
     ),
@@ -137,25 +137,25 @@ SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
         skip_unknown_revisions,
         8,
     ),
-    "a block's hash is not checked": ("sync.block_exchange.block_id", lambda _: ANY, 8),
+    "a block's hash is not checked": ("finality.sync.block_exchange.block_id", lambda _: ANY, 8),
     "the upgrade seal's digest is not checked": (
-        "consensus.activation.Activation.accepts",
+        "finality.consensus.activation.Activation.accepts",
         lambda activation, *_: not activation._replica.is_upgraded,
         13,
     ),
     "a second upgrade seal is accepted": (
-        "consensus.engine.ConsensusEngine.might_propose",
+        "finality.consensus.engine.ConsensusEngine.might_propose",
         accept_second_upgrade,
         8,
     ),
     "dropped approvals are not repeated": (
-        "approvals.legacy_approvals.LegacyApprovals.to_sign",
+        "finality.approvals.legacy_approvals.LegacyApprovals.to_sign",
         lambda _: [],
         4,
     ),
-    "there is no backfill": ("sync.backfill.Backfill.after_step", do_nothing, 2),
+    "there is no backfill": ("finality.sync.backfill.Backfill.after_step", do_nothing, 2),
     "missed orders get no fills": (
-        "replica.history.missed_orders.MissedOrders._add_fill",
+        "finality.replica.history.missed_orders.MissedOrders._add_fill",
         do_nothing,
         8,
     ),

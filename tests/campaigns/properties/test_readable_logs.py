@@ -33,9 +33,9 @@ from gossipbook.book.payload import (
 )
 from gossipbook.cli.app import gossipbook
 from gossipbook.market_data import Candles, Depth, Positions, columns
-from gossipbook.peer_view import PeerView
+from gossipbook.peer.core.view import PeerView
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.stored import Write
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.database import LogFile
 
 MARKETS = [

@@ -6,8 +6,8 @@ from oracles.judge import judge
 from support.scenario import cluster_of, limit
 
 import gossipbook as gb
+from gossipbook.finality.messages import decode_message
 from gossipbook.gossip.fetching import GetEntries
-from gossipbook.protocol.messages import decode_message
 from gossipbook.sim import adversaries
 from gossipbook.sim.strategies import (
     Begin,

@@ -13,8 +13,8 @@ from support.tiny_windows import SIZES_BY_SEED, tiny_windows
 from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
-from gossipbook.replica.restoring import new_replica
 from gossipbook.replica.stored import Write
+from gossipbook.storage.restoring import new_replica
 
 BATCH = 6
 

@@ -10,8 +10,8 @@ from oracles.judge import judge
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.overlay.pings import Pings, Pong
-from gossipbook.overlay.status_flags import StatusFlag, ping_token
+from gossipbook.gossip.overlay.pings import Pings, Pong
+from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 
 pytestmark = pytest.mark.long
 

@@ -13,10 +13,10 @@ from oracles.exemptions import (
 )
 from oracles.judge import judge
 
-from gossipbook.continuation.last_word import LastWord, last_words_needed
-from gossipbook.continuation.migration import last_word_in, replica_of
-from gossipbook.continuation.state import end_by_last_words
 from gossipbook.errors import UsageError
+from gossipbook.finality.continuation.last_word import LastWord, last_words_needed
+from gossipbook.finality.continuation.migration import last_word_in, replica_of
+from gossipbook.finality.continuation.state import end_by_last_words
 from gossipbook.identity import short
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.membership import Membership

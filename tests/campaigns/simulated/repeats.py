@@ -25,14 +25,14 @@ from gossipbook.book.payload import (
     encode_payload,
 )
 from gossipbook.book.streaming import StreamingMarket
-from gossipbook.continuation.packed_end import EndingReplica
+from gossipbook.finality.continuation.packed_end import EndingReplica
 from gossipbook.genesis import SELF_TRADE_POLICIES, time_at
 from gossipbook.log.entry import Entry
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import restored
 from gossipbook.replica.stored import PagedState, StoredState, Write
+from gossipbook.storage.restoring import restored
 
 SPAN_MS = 20_000
 """The period in which the entries are dated."""

@@ -6,7 +6,7 @@ import pytest
 from campaigns.stops import cases, world
 from campaigns.stops.campaign import Violation, play_sweep
 
-from gossipbook.folder import founding
+from gossipbook.peer.folder import founding
 
 pytestmark = [
     pytest.mark.long,

@@ -13,7 +13,7 @@ from campaigns.stops.judge import QUANTITIES, Judge
 from campaigns.stops.steps import stable_name
 
 import gossipbook as gb
-from gossipbook.folder import joining, watermark
+from gossipbook.peer.folder import joining, watermark
 from gossipbook.testing.determinism import run_deterministically
 
 TEA = gb.Market("TEA")

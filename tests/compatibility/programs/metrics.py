@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.trio_peers import until
 
 import gossipbook as gb
-from gossipbook.protocol.messages import NUMBERS
+from gossipbook.finality.messages import NUMBERS
 from gossipbook.services.metrics import serve
 
 

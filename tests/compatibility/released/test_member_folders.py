@@ -22,7 +22,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 
 SHORT_WAIT = """
-from gossipbook.signing import recovery_wait
+from gossipbook.finality.signing import recovery_wait
 
 recovery_wait.RECOVERY_WAIT_US = 1_000_000
 """

@@ -20,7 +20,7 @@ from compatibility.released.write_recoveries import (
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log_ids import count_before
+from gossipbook.log.ids import count_before
 
 STAGES = "searching", "fetching", "settling", "confirmed"
 REDIAL_WAIT_S = 44

@@ -33,7 +33,7 @@ from support.trio_peers import drain_events
 from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.peer.offline.stored_peer import read_store
 
 FIRST_NETWORK_STORES = [path for path in STORES if path not in CONTINUED_STORES]
 DAY_S = 86_400

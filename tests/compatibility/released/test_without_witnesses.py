@@ -27,7 +27,7 @@ from compatibility.released.write_without_witnesses import OWNERS, open_owner, p
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log_ids import FIRST_FURTHER_NUMBER
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER
 
 
 @pytest.fixture(params=sorted(HERE.glob("*/bazaar.tar.gz")), ids=named)

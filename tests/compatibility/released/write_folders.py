@@ -41,7 +41,7 @@ from bench.worlds._members import Member
 TERMS = "--market", "HONEY", "--funds", "10", "6000"
 
 LEAVE_GAPS_OPEN = """
-from gossipbook.sync.earlier_handovers import EarlierHandovers
+from gossipbook.finality.sync.earlier_handovers import EarlierHandovers
 
 EarlierHandovers._begin = lambda self: None
 """

@@ -13,7 +13,7 @@ from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.framework.interface import OTHER_RELEASE
+from gossipbook.gossip.framework.interface import OTHER_RELEASE
 
 pytestmark = [pytest.mark.long, virtual_time]
 

@@ -9,11 +9,11 @@ import pytest
 import trio
 from compatibility.upgrade.mixed_network import RELEASE_0_15, fills
 from support.trio_peers import keypair, until
-from unit.folder.markets import HERE
+from unit.peer.folder.markets import HERE
 
 import gossipbook as gb
-from gossipbook.folder import readiness
-from gossipbook.framework.interface import OTHER_RELEASE, OpenTunnel
+from gossipbook.gossip.framework.interface import OTHER_RELEASE, OpenTunnel
+from gossipbook.peer.folder import readiness
 
 pytestmark = pytest.mark.long
 

@@ -6,10 +6,10 @@ from reference.authors import TestAuthor, at
 
 from gossipbook.book.payload import decode_calls
 from gossipbook.book.repeats import with_call_ids
+from gossipbook.finality.messages import decode_message, encode_message
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.log.frontier import Frontier, Head, unpack_heads
-from gossipbook.log_ids import numbered
-from gossipbook.protocol.messages import decode_message, encode_message
-from gossipbook.signing.head_check import YourHead
+from gossipbook.log.ids import numbered
 
 ALICE = TestAuthor(1)
 ENTRY = ALICE.further(0x0102, count=2).write(payload=BLOCKS["payload-of-a-call"], hlc=at(2_000))

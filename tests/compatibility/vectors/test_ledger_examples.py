@@ -14,13 +14,13 @@ from compatibility.vectors.wire_page import BLOCKS
 from reference.authors import START_MS
 from support import message_examples as examples
 
+from gossipbook.finality.messages import encode_message
 from gossipbook.genesis import Market, time_at
+from gossipbook.gossip.overlay.pings import Ping
+from gossipbook.gossip.overlay.status_flags import StatusFlag, flags_in, ping_token
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
 from gossipbook.log.seal import Seal
-from gossipbook.overlay.pings import Ping
-from gossipbook.overlay.status_flags import StatusFlag, flags_in, ping_token
-from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
     SignedListing,

@@ -11,12 +11,12 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.book.snapshot import decode_market
-from gossipbook.encoding import encode
+from gossipbook.finality.replica.revisions.revising import revised
 from gossipbook.genesis import HALTED, Funds, Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.member_changes import Replace
-from gossipbook.replica.revisions.revising import revised
+from gossipbook.util.encoding import encode
 
 ALICE, BOB = BLOCKS["alice"], BLOCKS["bob"]
 NEW_KEY = Keypair.from_seed(b"\3" * 32).peer_id

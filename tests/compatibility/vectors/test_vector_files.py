@@ -16,7 +16,7 @@ from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealedLog, UpgradeSeal
 from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 from gossipbook.util.ed25519_vectors import SIGNATURES
 
 MATCHING, PAYLOADS = read("matching"), read("payloads")

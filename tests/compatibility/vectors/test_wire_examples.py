@@ -34,18 +34,17 @@ from gossipbook.book.payload import (
     decode_payload,
     encode_payload,
 )
-from gossipbook.continuation.last_word import LastWord
-from gossipbook.framework.interface import DropLink, LinkId, Received
+from gossipbook.finality.continuation.last_word import LastWord
+from gossipbook.finality.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.genesis import Genesis, Market
+from gossipbook.gossip.framework.interface import DropLink, LinkId, Received
+from gossipbook.gossip.overlay.pings import Pong
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import Header, decode_run, encode_run
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.frontier import Frontier, Head, pack_heads, unpack_heads
 from gossipbook.log.seal import FinalSeal, Seal, pack_votes, unpack_votes
-from gossipbook.merkle import EMPTY_ROOT, MerkleTree
-from gossipbook.overlay.pings import Pong
 from gossipbook.peer.connections import FRAME_PREFIX
-from gossipbook.protocol.messages import KINDS, NUMBERS, decode_message, encode_message
 from gossipbook.replica.approval_payload import (
     LegacyListing,
     decode_approval,
@@ -57,6 +56,7 @@ from gossipbook.replica.member_changes import Admit
 from gossipbook.replica.trade_sums import TradeTotals
 from gossipbook.storage.tape import TapeReader, write_tape
 from gossipbook.transport.handshake import Hello, Transcript, decode_hello, decode_proof
+from gossipbook.util.merkle import EMPTY_ROOT, MerkleTree
 
 ALICE, BOB, CAROL = (Keypair.from_seed(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 MEMBERS = sorted([ALICE, BOB])

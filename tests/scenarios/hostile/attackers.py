@@ -24,12 +24,12 @@ import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Placement, encode_payload
 from gossipbook.errors import ConnectionLost
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.outbox import Message
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run, sign_entry
 from gossipbook.peer.connections import FRAME_PREFIX
-from gossipbook.protocol.messages import encode_message
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader, framed
 from gossipbook.transport.handshake import DIALLER, NONCE_BYTES, Hello, Transcript, encode_proof

@@ -12,12 +12,14 @@ from support.geneses import with_witness_terms
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.consensus.messages import MAX_VOTES
-from gossipbook.consensus.voting import MAX_VIEWS_AHEAD
-from gossipbook.framework.interface import Received
-from gossipbook.framework.outbox import Message
+from gossipbook.finality.consensus.messages import MAX_VOTES
+from gossipbook.finality.consensus.voting import MAX_VIEWS_AHEAD
+from gossipbook.finality.messages import Seals, Votes, encode_message
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import GetIds
+from gossipbook.gossip.framework.interface import Received
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.seal import (
@@ -32,8 +34,6 @@ from gossipbook.log.seal import (
     Vote,
 )
 from gossipbook.log.seal import pack_votes as packed
-from gossipbook.protocol.messages import Seals, Votes, encode_message
-from gossipbook.signing.head_check import YourHead
 from gossipbook.sim.adversaries import FalseBlocks, FalseUpgrades
 
 BYZANTINE, NON_WITNESS = 3, 4

@@ -14,10 +14,10 @@ from support.repetition import repeated
 from support.scenario import limit
 
 import gossipbook as gb
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import encode_run
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim.adversaries import Adversary
 
 pytestmark = pytest.mark.long

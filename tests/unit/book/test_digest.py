@@ -10,7 +10,7 @@ from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import BUY, SELL, Placement
 from gossipbook.genesis import Market
-from gossipbook.merkle import EMPTY_ROOT
+from gossipbook.util.merkle import EMPTY_ROOT
 
 A = b"\xaa" * 32
 B = b"\xbb" * 32

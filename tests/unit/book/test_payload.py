@@ -24,10 +24,10 @@ from gossipbook.book.payload import (
     to_integers,
     user_command,
 )
-from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, InvalidCommand, UnknownMarket
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
+from gossipbook.util.encoding import encode
 
 ME, OTHER = (Keypair.from_seed(bytes([n]) * 32).peer_id for n in (1, 2))
 GENESIS = Genesis("g", [Market("BTC-USD", "0.01", "0.0001"), Market("A/B", "5", "2")])

@@ -9,9 +9,9 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
 from gossipbook.book.rollbacks import EXPLANATIONS, Reason, find_reasons
-from gossipbook.encoding import MAX_INTEGER
 from gossipbook.genesis import Funds, Market, time_at
 from gossipbook.replica.market import events_of as emitted_events
+from gossipbook.util.encoding import MAX_INTEGER
 
 ANN, BEN, CAT, DAN = (bytes([number]) * 32 for number in range(1, 5))
 MARKET = Market("TEA", funds=Funds(10, 100), opens=time_at(1_000), closes=time_at(9_000))

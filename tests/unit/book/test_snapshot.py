@@ -11,11 +11,11 @@ from gossipbook.book.order_types import GTC, POST_ONLY
 from gossipbook.book.outcomes import Totals
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement
 from gossipbook.book.snapshot import MarketSnapshot, decode_market
-from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import SELF_TRADE_POLICIES, Market
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
+from gossipbook.util.encoding import encode
 
 A, B = PeerId(b"a" * 32), PeerId(b"b" * 32)
 SIGNED_MS = 1_767_225_600_000

@@ -9,10 +9,10 @@ from support.messages import KEYS, SOME_ID, control, message, news, run
 import gossipbook as gb
 from gossipbook.experiments.arrows import Chart, chart_of
 from gossipbook.experiments.space_time_selection import MAX_MESSAGES
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim import EntryRef, SentMessage
 
 FIRST, SECOND = EntryRef(0, 0), EntryRef(0, 1)

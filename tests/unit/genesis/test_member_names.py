@@ -11,11 +11,11 @@ from support.trio_peers import keypair
 
 import gossipbook as gb
 from gossipbook.cli.prompt.names import read_names, write_names
-from gossipbook.continuation.names import with_names
+from gossipbook.finality.continuation.names import with_names
+from gossipbook.finality.replica.roster import Roster
 from gossipbook.genesis.member_names import is_member_name, name_key, normalized_name
 from gossipbook.replica.approval_payload import decode_statements, encode_statements
-from gossipbook.replica.names.directory import Directory, find_member, with_suffix
-from gossipbook.replica.names.roster import Roster
+from gossipbook.replica.directory import Directory, find_member, with_suffix
 from gossipbook.replica.statements import Claim, Kind, Statement
 from gossipbook.storage.member_names import load_member_names, save_names
 

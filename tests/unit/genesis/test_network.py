@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from support.geneses import with_witness_terms
 from support.repetition import each
 
-from gossipbook.encoding import decode
 from gossipbook.errors import EncodingError, InvalidCommand, InvalidGenesis, UnknownMarket
 from gossipbook.genesis import MAX_START_MS, Continued, Genesis, Market
 from gossipbook.identity import Keypair
+from gossipbook.util.encoding import decode
 
 BTC = Market("BTC-USD", tick_size="0.01", lot_size="0.0001")
 KEYS = [Keypair.from_seed(bytes([number]) * 32).peer_id for number in range(4)]

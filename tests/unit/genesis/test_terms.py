@@ -17,13 +17,13 @@ import pytest
 import gossipbook as gb
 from gossipbook import Funds, Market
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
-from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.errors import EncodingError, InvalidGenesis, UsageError
 from gossipbook.genesis import network
 from gossipbook.genesis.file import checksum
 from gossipbook.genesis.funds import MAX_FUNDED_KEYS
 from gossipbook.genesis.timestamps import EPOCH, MAX_START_MS, time_at
 from gossipbook.replica.approval_payload import decode_approval, encode_listing
+from gossipbook.util.encoding import MAX_INTEGER, encode
 
 ALICE, BOB = sorted(gb.Keypair.from_seed(bytes([number]) * 32).peer_id for number in (1, 2))
 NINE, TEN, NOON = (datetime(2030, 1, 31, hour, tzinfo=UTC) for hour in (9, 10, 12))

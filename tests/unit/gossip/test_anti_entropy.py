@@ -2,8 +2,8 @@
 
 from support.protocol_driver import Peer, sent_messages
 
-from gossipbook.framework.config import GossipConfig
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
+from gossipbook.gossip.framework.config import GossipConfig
 
 
 def test_only_every_eighth_comparison_exchanges_heads_while_recent_cuts_agree():

@@ -8,7 +8,7 @@ from reference.authors import TestAuthor
 from support.lies import ORDER, Club
 
 import gossipbook as gb
-from gossipbook.consensus.messages import Seals
+from gossipbook.finality.consensus.messages import Seals
 from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.clock import hlc_at

@@ -2,8 +2,8 @@
 
 from support.protocol_driver import Peer, key, sent_messages
 
-from gossipbook.framework.interface import Depart
 from gossipbook.gossip.anti_entropy import AllHeads, GetHeads
+from gossipbook.gossip.framework.interface import Depart
 
 
 def test_departure_keeps_asking_until_every_link_has_confirmed():

@@ -8,20 +8,20 @@ from unittest.mock import Mock
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.events import Divergence
-from gossipbook.framework.interface import Emit
-from gossipbook.framework.outbox import Outbox
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.divergence import Divergences
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.events import Divergence
+from gossipbook.gossip.framework.interface import Emit
+from gossipbook.gossip.framework.outbox import Outbox
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import Entry
-from gossipbook.protocol.messages import encode_message
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.divergence.cuts import Cut
-from gossipbook.replica.restoring import new_replica
 from gossipbook.sim.corruption import corrupt
+from gossipbook.storage.restoring import new_replica
 
 CONFIG = GossipConfig(audit_slice_commands=7)
 ALICE, BOB = PeerId(b"a" * 32), PeerId(b"b" * 32)

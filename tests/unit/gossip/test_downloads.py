@@ -7,9 +7,9 @@ from support.protocol_driver import Peer, outputs_of, ping
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.framework.interface import DropLink, LinkDown, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.interface import DropLink, LinkDown, Verified, Verify
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
 

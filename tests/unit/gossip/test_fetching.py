@@ -4,15 +4,15 @@ import pytest
 from reference.authors import TestAuthor
 from support.protocol_driver import CONFIG, Peer, key, outputs_of, sent_messages
 
-from gossipbook.framework.interface import LinkDown, TimerFired, Verified, Verify
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News, ranges_backwards
+from gossipbook.gossip.framework.interface import LinkDown, TimerFired, Verified, Verify
+from gossipbook.gossip.overlay.flow_control import MIN_WINDOW_BYTES
+from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import MAX_WAITING
 from gossipbook.log.entry import EntryId, encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.overlay.flow_control import MIN_WINDOW_BYTES
-from gossipbook.overlay.pings import Ping, Pong
 
 AUTHOR = PeerId(b"a" * 32)
 

@@ -7,9 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.protocol_driver import Peer, key
 
-from gossipbook.framework.interface import LinkDown
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Bisection, evenly_spread
+from gossipbook.gossip.framework.interface import LinkDown
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import EntryId
 from gossipbook.log.frontier import Head

@@ -6,12 +6,12 @@ from support.lies import ORDER, Club
 from support.protocol_driver import Peer, sent_messages
 
 import gossipbook as gb
-from gossipbook.framework.config import GossipConfig
+from gossipbook.finality.sync.state_sync import Chunk
 from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.log.frontier import Head
-from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.sync.state_sync import Chunk
 
 EVERY_PART = GetHeads(bytes(2_048))
 

@@ -5,13 +5,13 @@ from itertools import pairwise
 import pytest
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
-from gossipbook.framework.interface import Send, TimerFired
+from gossipbook.finality.messages import decode_message
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries
+from gossipbook.gossip.framework.interface import Send, TimerFired
+from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.log.entry import EntryId
 from gossipbook.log.frontier import Head
-from gossipbook.overlay.pings import Ping, Pong
-from gossipbook.protocol.messages import decode_message
 
 
 def linked_peer():

@@ -4,9 +4,9 @@ import pytest
 from reference.authors import GENESIS, TestAuthor, at
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
-from gossipbook.framework.config import GossipConfig
-from gossipbook.framework.interface import Send, Verified, Verify
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.interface import Send, Verified, Verify
 from gossipbook.gossip.push import SAVED_ROUNDS
 from gossipbook.log.entry import decode_run, encode_run
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gossipbook.framework.config import GossipConfig
+from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.requests import BUSY_US, Range, Requests
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom

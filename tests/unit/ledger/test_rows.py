@@ -8,9 +8,9 @@ import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
-from gossipbook.encoding import MAX_INTEGER, decode, encode
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.rows import MAX_ROWS, MAX_ROWS_BYTES, Rows
+from gossipbook.util.encoding import MAX_INTEGER, decode, encode
 
 TEA = gb.Market("TEA", "0.01", "0.5")
 AUTHORS = [bytes([number]) * 32 for number in range(3)]

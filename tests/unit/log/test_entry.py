@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.authors import GENESIS, TestAuthor, at, buy
 
-from gossipbook.encoding import encode
 from gossipbook.errors import BadSignature, InvalidEntry, RemoteError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair, PeerId
@@ -24,6 +23,7 @@ from gossipbook.log.entry import (
     signature_is_valid,
     signed_header,
 )
+from gossipbook.util.encoding import encode
 
 NETWORK = GENESIS.network_id
 OTHER_NETWORK = Genesis("other", [Market("AAA")]).network_id

@@ -12,7 +12,7 @@ from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId
 from gossipbook.log.frontier import ALL_PARTS, HEAD_BYTES, Frontier, Head, pack_heads, unpack_heads
-from gossipbook.merkle import EMPTY_ROOT
+from gossipbook.util.merkle import EMPTY_ROOT
 
 AUTHORS = [PeerId(bytes([n]) * 32) for n in range(1, 7)]
 NO_FORK = (1 << 64) - 1

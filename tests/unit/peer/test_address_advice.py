@@ -8,7 +8,7 @@ from support.scenario import GENESIS
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.framework.interface import LOOPBACK, PUBLIC
+from gossipbook.gossip.framework.interface import LOOPBACK, PUBLIC
 from gossipbook.peer import inspection
 
 pytestmark = pytest.mark.trio

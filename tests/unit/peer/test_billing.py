@@ -12,11 +12,11 @@ from support.trio_peers import keypair, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.finality.replica.history.pruned import PrunedHistory
+from gossipbook.finality.replica.replica import SealedReplica
+from gossipbook.finality.replica.roster import Roster
+from gossipbook.gossip.catch_up import CatchUp
 from gossipbook.market_data import Position
-from gossipbook.replica.history.pruned import PrunedHistory
-from gossipbook.replica.names.roster import Roster
-from gossipbook.replica.sealed_replica import SealedReplica
-from gossipbook.sync.progress import CatchUp
 
 pytestmark = virtual_time
 

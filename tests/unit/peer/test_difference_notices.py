@@ -13,15 +13,15 @@ from support.town import EPOCH_S, open_town
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.framework.events import CONTRADICTED, CORRUPT_COPY, STRAY_MEMBER
+from gossipbook.finality.sync.checkpoint_recheck import divergence_at
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.framework.events import CONTRADICTED, CORRUPT_COPY, STRAY_MEMBER
 from gossipbook.identity import short
 from gossipbook.peer import difference_notices
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.randomness import SeededRandom
 from gossipbook.services import health
 from gossipbook.sim.corruption import corrupt
-from gossipbook.sync.checkpoint_recheck import divergence_at
 
 pytestmark = pytest.mark.long
 

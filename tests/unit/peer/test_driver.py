@@ -32,17 +32,17 @@ from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, WriteUndecided
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News
+from gossipbook.gossip.overlay.peering import Goodbye
+from gossipbook.gossip.overlay.pings import Pong
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run
 from gossipbook.log.frontier import Head
-from gossipbook.overlay.peering import Goodbye
-from gossipbook.overlay.pings import Pong
 from gossipbook.peer.connections import DROP_PUSHES_ABOVE_BYTES, FAREWELL_S, GIVE_UP_ABOVE_BYTES
 from gossipbook.peer.driver import BULK_SIGNATURES
 from gossipbook.peer.writer import RETRY_S
-from gossipbook.protocol.messages import encode_message
-from gossipbook.signing.head_check import YourHead
 from gossipbook.transport.memory import UNREAD_LIMIT_BYTES
 
 pytestmark = virtual_time

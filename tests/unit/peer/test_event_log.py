@@ -15,7 +15,13 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.common.logs import JsonLines
-from gossipbook.framework.events import ClockSkew, DialRefused, Divergence, ForkProven, PeerUp
+from gossipbook.gossip.framework.events import (
+    ClockSkew,
+    DialRefused,
+    Divergence,
+    ForkProven,
+    PeerUp,
+)
 from gossipbook.identity import short
 from gossipbook.log.entry import signed_header
 from gossipbook.log.fork import prove_fork
@@ -146,7 +152,7 @@ def test_library_prints_nothing_unless_logging_is_configured() -> None:
         "genesis = gb.Genesis('quiet', [gb.Market('ONE')])\n"
         "async def main():\n"
         "    async with gb.open_peer(genesis, gb.Keypair.generate(), alone=True): pass\n"
-        "import logging; from gossipbook.framework.events import ClockSkew\n"
+        "import logging; from gossipbook.gossip.framework.events import ClockSkew\n"
         "from gossipbook.peer.event_log import EventLog\n"
         "trio.run(main); EventLog(bytes(32)).event(ClockSkew(90_000_000, True), None, 0)\n"
     )

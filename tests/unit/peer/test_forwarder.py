@@ -10,7 +10,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.errors import ConnectionLost, Unreachable
-from gossipbook.overlay.junction import WAIT_US
+from gossipbook.finality.overlay.junction import WAIT_US
 
 pytestmark = virtual_time
 

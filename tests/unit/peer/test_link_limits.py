@@ -8,7 +8,7 @@ from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.framework.events import DialRefused
+from gossipbook.gossip.framework.events import DialRefused
 
 pytestmark = virtual_time
 

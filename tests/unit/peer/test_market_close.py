@@ -11,7 +11,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.replica.closes import CloseWatch
+from gossipbook.finality.replica.closes import CloseWatch
 
 pytestmark = virtual_time
 

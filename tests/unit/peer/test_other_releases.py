@@ -10,7 +10,7 @@ from support.trio_peers import at_address, keypair, linked_peers, raw_connection
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.framework.interface import OTHER_RELEASE
+from gossipbook.gossip.framework.interface import OTHER_RELEASE
 from gossipbook.peer.connections import OtherReleases
 from gossipbook.peer.wait_notices import WaitCauses
 

@@ -14,7 +14,7 @@ from support.trio_peers import all_linked, at_address, drain_events, keypair, li
 from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
-from gossipbook.protocol.messages import kind_of
+from gossipbook.finality.messages import kind_of
 
 pytestmark = virtual_time
 

@@ -15,7 +15,7 @@ from support.laptops import GENESIS, bid
 import gossipbook as gb
 from gossipbook.peer import shared_memory_pens
 from gossipbook.peer.shared_memory_pens import SharedMemoryPens
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 from gossipbook.storage.sqlite.database import LogFile
 
 has_memory = Path("/proc/self/mounts").exists() and shared_memory_pens._is_tmpfs("/dev/shm")

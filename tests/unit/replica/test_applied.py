@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
 
 from gossipbook.replica.market import NEVER, ReplicaSettings
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 LATER_MS = START_MS + 60_000
 

@@ -11,7 +11,6 @@ from support.approvals import decoded_meaning
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.encoding import encode
 from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.replica.approval_payload import (
     SignedListing,
@@ -21,6 +20,7 @@ from gossipbook.replica.approval_payload import (
     decode_approvals,
 )
 from gossipbook.replica.statements import Claim, Kind, Statement
+from gossipbook.util.encoding import encode
 
 ANN, BOB = keypair(1).peer_id, keypair(2).peer_id
 TEA = gb.Market("TEA")

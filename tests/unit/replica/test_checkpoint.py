@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from reference.authors import START_MS, TestAuthor, at, buy, sell
 from support.flipped_bits import count_refused
 
-from gossipbook.encoding import decode, encode
 from gossipbook.errors import RemoteError, UsageError
+from gossipbook.finality.replica.trust_chain import proven
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import PeerId
 from gossipbook.log.author_log import LogBegin
@@ -34,7 +34,7 @@ from gossipbook.replica.checkpoint import (
 )
 from gossipbook.replica.member_changes import Remove
 from gossipbook.replica.membership import Membership
-from gossipbook.replica.trust_chain import proven
+from gossipbook.util.encoding import decode, encode
 
 MARKETS = [Market("AAA"), Market("BBB")]
 KEYS = [TestAuthor(number).author for number in range(1, 7)]

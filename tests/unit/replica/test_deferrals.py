@@ -11,7 +11,7 @@ from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.replica import deferrals
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import NEVER, ReplicaSettings
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 LATER_MS = START_MS + 60_000
 ORDERS = st.sampled_from([buy(5), buy(6, 2), sell(5, 3), sell(6)])

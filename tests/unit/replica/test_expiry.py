@@ -14,7 +14,7 @@ from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.market import Update
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 START_MS = 1_767_225_600_000
 NUMBERS = 1, 2, 3

@@ -12,7 +12,7 @@ from gossipbook.book.payload import encode_payload
 from gossipbook.log.entry import NO_ENTRY, sign_entry
 from gossipbook.replica.footprint import unsealed_bytes
 from gossipbook.replica.packed import windows
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 
 def signed_log(number, entry_count, batch):

@@ -10,7 +10,7 @@ from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.replica.key_logs import MAX_HELD_BYTES, MAX_HOLDING_LOGS
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 NOW_MS = START_MS + 1_000_000
 FUTURE = hlc_at(NOW_MS + 10**9)

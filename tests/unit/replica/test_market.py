@@ -11,7 +11,7 @@ import gossipbook as gb
 from gossipbook.book import reports
 from gossipbook.log.seal import Seal, SealedLog
 from gossipbook.replica.market import MarketReplica
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 KEYS = [TestAuthor(number).author for number in (1, 2, 3)]
 GENESIS = gb.Genesis("events", [gb.Market("TEA")], KEYS, witnesses=KEYS[:1], start=START_MS)

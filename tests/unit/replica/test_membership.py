@@ -8,7 +8,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import TestAuthor, at
 
-from gossipbook.encoding import encode
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair, PeerId
@@ -16,6 +15,7 @@ from gossipbook.log.entry import KIND_APPROVAL
 from gossipbook.replica.approval_payload import decode_change, encode_change
 from gossipbook.replica.member_changes import Admit, MemberChange, Remove, Replace
 from gossipbook.replica.membership import MAX_APPROVALS, Membership, approvals_in
+from gossipbook.util.encoding import encode
 
 MARKETS = [Market("ONE")]
 

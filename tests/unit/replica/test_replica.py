@@ -35,8 +35,8 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.divergence.book_recheck import BookRecheck
 from gossipbook.replica.market import REPLAY_COST_US, REPLAY_PAUSE_FACTOR, ReplicaSettings, Update
 from gossipbook.replica.replica import Replica
-from gossipbook.replica.restoring import new_replica
 from gossipbook.sim.corruption import corrupt
+from gossipbook.storage.restoring import new_replica
 
 LATER_MS = START_MS + 60_000
 """A local time at which every entry in these tests is due."""

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at
 
 from gossipbook.replica.market import ReplicaSettings
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 
 @given(st.lists(st.sampled_from([0, 0, 3_600]), max_size=12))

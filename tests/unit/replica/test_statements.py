@@ -5,9 +5,9 @@ from compatibility.vectors.wire_page import BLOCKS
 from support.trio_peers import keypair
 
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES
-from gossipbook.encoding import MAX_INTEGER, encode
 from gossipbook.replica.approval_payload import REPEAT_REQUEST, decode_statements, encode_statements
 from gossipbook.replica.statements import STATEMENTS_PER_ENTRY, Claim, Kind, Statement
+from gossipbook.util.encoding import MAX_INTEGER, encode
 
 OLD, NEW = b"\x01" * 32, b"\x02" * 32
 NAMED = Statement(Kind.NAME, OLD, Claim(1, b"gina"))

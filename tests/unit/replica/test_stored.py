@@ -4,8 +4,8 @@ from reference.authors import START_MS, TestAuthor, at, buy
 
 from gossipbook.genesis import Genesis, Market
 from gossipbook.log.seal import FINAL, NO_SEAL, Seal, SealedLog, Vote
-from gossipbook.replica.restoring import restored
 from gossipbook.replica.stored import StoredState
+from gossipbook.storage.restoring import restored
 
 WITNESS = TestAuthor(1).author
 GENESIS = Genesis("stored", [Market("AAA")], witnesses=[WITNESS], start=START_MS)

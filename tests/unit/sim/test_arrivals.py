@@ -9,9 +9,9 @@ from support.repetition import repeated
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
+from gossipbook.finality.messages import decode_message
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import decode_run
-from gossipbook.protocol.messages import decode_message
 from gossipbook.sim.arrivals import Arrival
 from gossipbook.sim.sent_message import SentMessage, fate_of
 

@@ -6,9 +6,9 @@ import pytest
 from support.scenario import GENESIS, cluster_of, limit, trade
 
 import gossipbook as gb
-from gossipbook.encoding import encode
-from gossipbook.protocol.messages import KINDS
+from gossipbook.finality.messages import KINDS
 from gossipbook.sim.sent_message import SentMessage
+from gossipbook.util.encoding import encode
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@ import pytest
 from support.scenario import GENESIS
 
 import gossipbook as gb
-from gossipbook.framework.interface import DialFailed, LinkDown, LinkUp
+from gossipbook.gossip.framework.interface import DialFailed, LinkDown, LinkUp
 
 TRIP_S = 0.1
 LINK = gb.Link(latency=(TRIP_S, TRIP_S))

@@ -4,10 +4,10 @@ import pytest
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.overlay.junction import BURST_US, WAIT_US
-from gossipbook.overlay.pings import Pong
+from gossipbook.finality.messages import encode_message
+from gossipbook.finality.overlay.junction import BURST_US, WAIT_US
+from gossipbook.gossip.overlay.pings import Pong
 from gossipbook.peer import dialer
-from gossipbook.protocol.messages import encode_message
 from gossipbook.replica.member_changes import Remove
 from gossipbook.sim import network
 

@@ -10,13 +10,13 @@ from support.messages import KEYS, control, message, news, run
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
-from gossipbook.encoding import encode
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.log.entry import NO_ENTRY
 from gossipbook.log.frontier import Head
-from gossipbook.protocol.messages import encode_message
 from gossipbook.sim import EntryRef, SentMessage
+from gossipbook.util.encoding import encode
 
 LINK = gb.Link(latency=(0.01, 0.01))
 FIRST = "EntryRef(author=0, seq=0)"

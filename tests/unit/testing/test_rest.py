@@ -13,8 +13,8 @@ from support.scenario import GENESIS, limit
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.finality.sync.backfill import Backfill
 from gossipbook.sim import faults
-from gossipbook.sync.backfill import Backfill
 from gossipbook.testing import Begin, End, RunFor
 from gossipbook.testing.counterparties import Counterparties
 from gossipbook.testing.determinism import run_deterministically

@@ -9,7 +9,6 @@ import pytest
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.encoding import encode
 from gossipbook.errors import BadSignature, EncodingError, ProtocolViolation, RemoteError
 from gossipbook.transport.handshake import (
     DIALLER,
@@ -31,6 +30,7 @@ from gossipbook.transport.handshake import (
     refusal_in,
     refusal_of,
 )
+from gossipbook.util.encoding import encode
 
 ALICE, BOB, MALLORY = keypair(1), keypair(2), keypair(9)
 OPEN = gb.Genesis("open", [gb.Market("ONE")])

@@ -12,7 +12,7 @@ from reference.authors import START_MS
 
 import gossipbook as gb
 from gossipbook.log.entry import Entry
-from gossipbook.replica.restoring import restored
+from gossipbook.storage.restoring import restored
 from gossipbook.storage.sqlite.cache_file import CacheFile
 
 ALL_COMMANDS = 1 << 62

@@ -12,8 +12,8 @@ from unit.cli.ledgers import run
 
 import gossipbook as gb
 from gossipbook.cli.common.alone import ALONE_RULE
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.stored import Write
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.database import LogFile
 
 KEYS = [gb.Keypair.from_seed(bytes([number]) * 32) for number in range(4)]

@@ -10,17 +10,17 @@ import pytest
 import trio
 from click.testing import CliRunner
 from support.programs import ROOT, run_python
-from unit.folder.markets import handed_over
+from unit.peer.folder.markets import handed_over
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join
 from gossipbook.cli.commands.start import make_market
-from gossipbook.folder import joining
-from gossipbook.folder.founding import found
-from gossipbook.folder.member_folder import MemberFolder
-from gossipbook.folder.resuming import Member
-from gossipbook.signing.first_state import FolderState
+from gossipbook.gossip.signing.first_state import FolderState
+from gossipbook.peer.folder import joining
+from gossipbook.peer.folder.founding import found
+from gossipbook.peer.folder.member_folder import MemberFolder
+from gossipbook.peer.folder.resuming import Member
 from gossipbook.transport.join_frames import Waiting, Welcome
 
 INVITATION = f"127.0.0.1:1/{'a' * 32}"

@@ -9,7 +9,7 @@ from support.virtual_time import virtual_time
 from unit.cli.ledgers import run
 
 import gossipbook as gb
-from gossipbook.storage.offline_peer import read_store
+from gossipbook.peer.offline.stored_peer import read_store
 
 ALICE, BOB, HEIR = keypair(1), keypair(2).peer_id, keypair(3).peer_id
 CLUB = gb.Genesis("club", [gb.Market("TEA")], witnesses=[ALICE.peer_id], checkpoint_every=8)

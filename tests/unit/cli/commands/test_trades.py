@@ -44,7 +44,7 @@ from gossipbook.cli.prompt import control_socket
 from gossipbook.cli.prompt.names import write_names
 from gossipbook.ledger.query import Query
 from gossipbook.ledger.tree import Reference
-from gossipbook.storage.offline_peer import StoredLedger
+from gossipbook.peer.offline.stored_peer import StoredLedger
 
 needs_sockets = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
 

@@ -25,7 +25,7 @@ from gossipbook.cli.common.logs import (
     without_event_warnings,
 )
 from gossipbook.cli.prompt.session import Session
-from gossipbook.overlay.peering import NO_ROOM
+from gossipbook.gossip.overlay.peering import NO_ROOM
 from gossipbook.peer.event_log import EventLog
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.util.times import parse_time

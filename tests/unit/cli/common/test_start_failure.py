@@ -21,8 +21,8 @@ from support.trio_peers import keypair
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.pipe import Pipe
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.services import lan, systemd
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite import database, files
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs flock and Unix sockets")

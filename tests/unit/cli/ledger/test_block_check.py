@@ -36,7 +36,7 @@ import gossipbook as gb
 from gossipbook.cli.ledger.block_check import check_blocks
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
-from gossipbook.storage.offline_peer import open_ledger
+from gossipbook.peer.offline.stored_peer import open_ledger
 
 
 @pytest.fixture(scope="module")

@@ -337,7 +337,7 @@ def test_key_that_earlier_exports_did_not_cover_is_reported(replaced, cursors, o
 
 
 def test_retired_key_without_a_statement_is_reported(replaced, monkeypatch):
-    monkeypatch.setattr("gossipbook.replica.names.roster.Roster._hold", lambda *_: None)
+    monkeypatch.setattr("gossipbook.finality.replica.roster.Roster._hold", lambda *_: None)
     assert (
         "the key of bob is retired, but no successor" in run("trades", replaced[1], "--net").stderr
     )

@@ -16,8 +16,9 @@ from gossipbook.cli.prompt.members import describe_stall, summarize_stall
 
 PACKAGE = Path(gb.__file__).parent
 SOURCES = (
-    "peer_view.py protocol cli/prompt cli/common/terms.py "
-    "overlay gossip replica signing sync consensus ledger"
+    "peer/core/view.py peer/core/final_view.py peer/core/machine.py cli/prompt cli/common/terms.py "
+    "gossip replica ledger finality/plans.py finality/overlay finality/replica finality/signing "
+    "finality/sync finality/consensus"
 )
 SHELL_WORDS = {"gossipbook", "sudo", *gossipbook.list_commands(None)}  # `ask`, for example
 ONLY_AT_STARTUP = {("checkpoint", "checkpoint.py")}
@@ -49,7 +50,7 @@ def test_backquoted_advice_begins_with_a_command_or_option_of_the_prompt() -> No
         for path in ([source] if source.is_file() else source.rglob("*.py"))
         for word in quoted_words(path)
     }
-    assert ("members", "approvals.py") in found
+    assert ("members", "plans.py") in found
     assert [(word, file) for word, file in found - ONLY_AT_STARTUP if word not in known] == []
 
 

@@ -18,7 +18,7 @@ from gossipbook.cli.common.output import Names
 from gossipbook.cli.prompt.notifications import News
 from gossipbook.cli.prompt.session import Session
 from gossipbook.genesis import EPOCH
-from gossipbook.log_ids import further_log
+from gossipbook.log.ids import further_log
 
 pytestmark = virtual_time
 

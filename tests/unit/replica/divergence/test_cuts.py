@@ -12,7 +12,7 @@ import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.log.seal import Seal
 from gossipbook.replica.market import ReplicaSettings
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 
 def idle_cluster(*, markets: int, used: range, witnesses: int) -> gb.sim.Cluster:

@@ -6,7 +6,7 @@ from support.old_replicas import PACE_MS, OldReplica, counting_block_decodes
 from support.tiny_windows import TINY, tiny_windows
 
 import gossipbook as gb
-from gossipbook.replica.restoring import new_replica
+from gossipbook.storage.restoring import new_replica
 
 
 @pytest.mark.long

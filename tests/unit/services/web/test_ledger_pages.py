@@ -190,7 +190,7 @@ async def test_response_about_one_key_names_the_other_keys_of_its_member():
 
 @pytest.mark.parametrize("read", [reads.fills, reads.ledger])
 async def test_page_of_a_member_names_retired_keys_without_a_known_successor(read, monkeypatch):
-    monkeypatch.setattr("gossipbook.replica.names.roster.Roster._hold", lambda *_: None)
+    monkeypatch.setattr("gossipbook.finality.replica.roster.Roster._hold", lambda *_: None)
     async with successor_of_ben() as successor:
         pages = LedgerPages(successor)
         for query in ({}, {"last": 50}):

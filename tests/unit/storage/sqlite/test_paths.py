@@ -9,8 +9,8 @@ from reference.authors import GENESIS
 from support.store_files import OWNER, FilledStore, checkpoint_after, opened, written_by
 
 import gossipbook as gb
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.stored import Write
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite.files import connect
 
 

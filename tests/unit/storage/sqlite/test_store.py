@@ -36,10 +36,10 @@ import gossipbook as gb
 from gossipbook.errors import StoreError, WriteRolledBack, WriteUndecided
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import Write
 from gossipbook.storage.interface import Store
-from gossipbook.storage.offline_peer import read_store
 from gossipbook.storage.sqlite import database
 from gossipbook.storage.sqlite.database import LogFile
 from gossipbook.storage.sqlite.store import OpenSqliteStore

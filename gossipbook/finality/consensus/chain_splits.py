@@ -1,0 +1,105 @@
+"""Chain splits: detects that a linked peer holds certified seals which contradict ours.
+
+That takes a third of the witnesses, or one with a majority quorum. In practice it is a sole witness
+that has run from two copies of its store, or has recovered without a member. No seal replaces one
+of ours. But a peer that is cut off from the market by the split says so, with the remedy.
+
+The proof is a certified seal that differs from ours of the same number, or that follows another
+parent. A peer that receives one answers with its own latest seal, which gives the sender its proof.
+"""
+
+from gossipbook.errors import ProtocolViolation
+from gossipbook.finality.component import FinalityComponent
+from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
+from gossipbook.gossip.framework.interface import LinkId
+from gossipbook.gossip.overlay.link import Link
+from gossipbook.gossip.overlay.peering import Peering
+from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
+
+
+class ChainSplits(FinalityComponent):
+    """The links that are on another chain of seals than this peer."""
+
+    def __init__(self, context: Context, *, peering: Peering) -> None:
+        super().__init__(context)
+        self._peering = peering
+        self._split_at: dict[LinkId, int] = {}  # a seal number at which the chains differ
+        self._has_reported = False
+        peering.link_lost_callbacks.append(self.remove)
+
+    def __contains__(self, link: Link) -> bool:
+        return link.id in self._split_at
+
+    @property
+    def is_stray(self) -> bool:
+        """Whether a witness, or most linked members, are on another chain than this peer."""
+        if not self._split_at:
+            return False
+        members = self._peering.member_links()
+        is_outnumbered = 2 * sum(link in self for link in members) > len(members)
+        return is_outnumbered or any(link in self for link in self._peering.witness_links())
+
+    @property
+    def advice(self) -> str | None:
+        """The cause and the remedy if this peer is stray, and otherwise None."""
+        if not self.is_stray:
+            return None
+        return STRAY_WITNESS if self._sole_witness.is_this_peer else STRAY_MEMBER
+
+    def contradicts_retained(self, seal: Seal, votes: bytes) -> bool:
+        """Return whether the present witnesses have certified this seal, although we retain another
+        with its number. Former witnesses could sign anything. Raises RemoteError for forged votes.
+        """
+        retained = self._replica.seals
+        index = len(retained) - 1 - (self._replica.sealed.number - seal.number)
+        if not 0 <= index < len(retained) or retained[index].seal.id == seal.id:
+            return False
+        return self.is_certified(seal, votes)
+
+    def is_certified(self, seal: Seal, votes: bytes) -> bool:
+        """Return whether the present witnesses have certified this seal. Raises RemoteError for
+        forged votes.
+        """
+        membership, theirs = self._replica.sealed.membership, FinalSeal(seal, unpack_votes(votes))
+        witnesses, quorum = membership.witnesses, membership.quorum
+        if not theirs.has_quorum(witnesses, quorum):
+            return False
+        if not theirs.is_certified(witnesses, quorum, self._replica.genesis.network_id):
+            raise ProtocolViolation(f"seal {seal.number} has no valid quorum certificate")
+        return True
+
+    def add(self, link: Link, number: int) -> None:
+        """Record that a link has proven another seal with this number than ours."""
+        self._split_at[link.id] = number
+        self._report()
+
+    def remove(self, link: Link) -> None:
+        """Forget a link that has closed, or has extended our chain after all."""
+        self._split_at.pop(link.id, None)
+        self._report()
+
+    def on_checkpoint_installed(self) -> None:
+        """Replace the split links, so that both ends forget a split that may have ended."""
+        for link in [link for link in self._peering.links.values() if link in self]:
+            self._peering.replace_link(link, "this peer has installed another history")
+
+    def _report(self) -> None:
+        """Emit a ``Divergence`` when this peer becomes stray."""
+        advice, has_reported = self.advice, self._has_reported
+        self._has_reported = advice is not None
+        if advice is not None and not has_reported:
+            link_id, number = next(iter(self._split_at.items()))
+            self._outbox.emit(
+                Divergence(
+                    status="unresolved",
+                    peer_id=self._peering.links[link_id].peer_id,
+                    cut=number,
+                    market=None,
+                    side=None,
+                    price_ticks=None,
+                    ours=b"",
+                    theirs=b"",
+                    detail=advice,
+                )
+            )

@@ -1,0 +1,619 @@
+"""Finality: all that witnesses add to a market, as one object on top of the market's components.
+
+It brings its own messages, timers and hooks. The market knows nothing of its components, which
+reach into it in three ways only: they add obstacles to signing and to catching up, they register
+callbacks, and they replace a few of its defaults. The subsystems are, from highest to lowest::
+
+    autopilot   which members are the witnesses, if this peer runs it
+    approvals   a witness's own approvals, and the requests for them
+    consensus   votes and seals: which entries are final
+    recovery    the key's record of its votes, and whom a lost store awaits
+    sync        checkpoints, pruning, state sync and the ledger
+    tunnels     links between witnesses that cannot dial each other
+
+Components register their callbacks when they are constructed, so the order of construction
+determines the order of some outputs.
+"""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from gossipbook.finality.approvals.approval_requests import ApprovalRequests
+from gossipbook.finality.approvals.held_answers import HeldAnswers
+from gossipbook.finality.approvals.late_orders import LateOrders
+from gossipbook.finality.approvals.own_approvals import OwnApprovals
+from gossipbook.finality.approvals.renewals import Renewals
+from gossipbook.finality.approvals.roster_repeater import RosterRepeater
+from gossipbook.finality.consensus.absence import Absence
+from gossipbook.finality.consensus.activation import Activation
+from gossipbook.finality.consensus.chain_splits import ChainSplits
+from gossipbook.finality.consensus.eligibility import Eligibility
+from gossipbook.finality.consensus.engine import ConsensusEngine
+from gossipbook.finality.consensus.messages import GetSeals, Seals, Votes
+from gossipbook.finality.consensus.pace import SealPace
+from gossipbook.finality.consensus.vote_recovery import VoteRecovery
+from gossipbook.finality.consensus.witness_status import CannotVote
+from gossipbook.finality.messages import CODEC
+from gossipbook.finality.overlay.exclusion import Exclusion
+from gossipbook.finality.overlay.policy import WitnessPolicy
+from gossipbook.finality.overlay.targets import WitnessTargets
+from gossipbook.finality.overlay.tunnels import Seeking, TunnelCall, Tunnels
+from gossipbook.finality.replica.replica import as_sealed
+from gossipbook.finality.signing.backpressure import Pressure, SealBackpressure
+from gossipbook.finality.signing.fair_share import FloodWatch
+from gossipbook.finality.signing.pruned_orders import PrunedCalls
+from gossipbook.finality.signing.recovery_wait import RecoveryWait
+from gossipbook.finality.signing.recovery_watch import RecoveryWatch
+from gossipbook.finality.signing.roll_call import RollCall
+from gossipbook.finality.signing.stranded_log import StrandedLog
+from gossipbook.finality.signing.throttle import Throttle
+from gossipbook.finality.signing.vote_record import VoteRecord
+from gossipbook.finality.sole_witness import SoleWitness
+from gossipbook.finality.sync.backfill import Backfill
+from gossipbook.finality.sync.block_exchange import Block, BlockExchange, GetBlock
+from gossipbook.finality.sync.checkpoints import Checkpoints, StateVotes
+from gossipbook.finality.sync.earlier_handovers import EarlierHandovers
+from gossipbook.finality.sync.freshness import SealFreshness
+from gossipbook.finality.sync.handover import Handover
+from gossipbook.finality.sync.local_blocks import LocalBlocks
+from gossipbook.finality.sync.past_witnesses import PastWitnesses
+from gossipbook.finality.sync.pruning import Pruning
+from gossipbook.finality.sync.state_sync import Chunk, GetChunk, GetHandovers, Handovers, StateSync
+from gossipbook.finality.sync.totals_download import GetSums, SumsPart, TotalsDownload
+from gossipbook.finality.sync.totals_scrub import TotalsScrub
+from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.gossip.catch_up import Obstacle
+from gossipbook.gossip.codec import NO_CHANGE, Rule, one_token
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.events import SyncProgress, markets_changed
+from gossipbook.gossip.overlay.link import Link
+from gossipbook.gossip.signing.own_log import InFlight
+from gossipbook.gossip.wiring import Components, Setup
+from gossipbook.log.entry import KIND_COMMANDS
+from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.stored import StoredState
+
+if TYPE_CHECKING:
+    from gossipbook.finality.autopilot.pilot import Autopilot
+
+PRUNED = "peers have pruned the missing entries; fetching a checkpoint"
+LATER_SEALS = "other peers may hold later seals of this sole witness"
+
+
+class Finality:
+    """Constructs a market, and the components of finality on top of it."""
+
+    def __init__(
+        self,
+        setup: Setup,
+        *,
+        trusted: tuple[int, bytes] | None,
+        keep_trades_ms: int | None,
+        backfill_bytes: int | None,
+        autopilot: bool,
+    ) -> None:
+        """The options are those of ``GossipProtocol``."""
+        self.codec = CODEC
+        self.replica = as_sealed(setup.replica)
+        self._context = context = setup.context(CODEC)
+        policy = WitnessPolicy(context, is_volunteer=autopilot)
+        self.market = market = Components(setup, context, policy, WitnessTargets)
+        self._access = policy.access
+        self._own_id, self._outbox = context.own_id, context.outbox
+        self._gossip, self._signing, self._catch_up = market.gossip, market.signing, market.catch_up
+        self._signer = market.signing.signer
+        self._is_volunteer = autopilot
+        self.sole_witness = SoleWitness(self._own_id, self.replica)
+        self._reported = self.replica.expected_genesis  # as the user last saw it
+        self._listed = self.replica.table.genesis  # as of the last check for changed markets
+        self._followed: object = None  # the position at which `_follow_seals` has nothing to do
+
+        self._build_overlay(setup)
+        self._build_state_sync(setup.stored, trusted)
+        self._build_recovery()
+        self._build_consensus()
+        self._build_backpressure()
+        self._build_approvals()
+        self._build_handovers()
+        self._build_ledger(keep_trades_ms, backfill_bytes)
+        self.autopilot = self._build_autopilot() if autopilot else None
+        self._extend_gossip()
+        self._extend_signing()
+        self._extend_catching_up()
+        self.consensus.restore(setup.stored)
+        if self._may_lack_admissions():
+            self._access.accept_unknown_keys()
+
+    # ---------------------------------------------------------------- messages and inputs
+
+    def message_rules(self) -> dict[type, Rule]:
+        may_read = self._access.may_read
+        return {
+            # Only new votes cost tokens, so the vote handlers charge the cost themselves.
+            Votes: Rule(self.consensus.on_votes),
+            Seals: Rule(self._on_seals),
+            GetSeals: Rule(self.consensus.on_get_seals, one_token),
+            CannotVote: Rule(self.consensus.witness_monitor.on_cannot_vote),
+            StateVotes: Rule(self._on_state_votes),
+            GetHandovers: Rule(self.state_sync.on_get_handovers, one_token),
+            Handovers: Rule(self.earlier_handovers.on_handovers, handover_tokens),
+            GetChunk: Rule(self.state_sync.on_get_chunk, one_token, may_read),
+            Chunk: Rule(self.state_sync.on_chunk),
+            GetSums: Rule(self.totals_download.on_get_sums, one_token),
+            SumsPart: Rule(self._on_sums_part),
+            # Block requests have their own rate limit.
+            GetBlock: Rule(self.exchange.on_get_block, sender=may_read),
+            Block: Rule(self.exchange.on_block),
+            Seeking: Rule(self.tunnels.on_seeking),
+            TunnelCall: Rule(self.tunnels.on_call, one_token),
+        }
+
+    def input_handlers(self) -> dict[type, Callable[[Any], object]]:
+        return {
+            interface.NotAdmitted: self.exclusion.on_not_admitted,
+            interface.TunnelFailed: self.tunnels.on_failed,
+            interface.TunnelRequested: self.tunnels.on_requested,
+            interface.BlockRead: self.blocks.on_read,
+            interface.BlocksWritten: self.blocks.on_written,
+            interface.LedgerDamaged: lambda _: self.backfill.restart(),
+            interface.LoadBlock: self.backfill.on_load,
+            interface.StepDown: self._on_step_down,
+        }
+
+    def _on_sums_part(self, link: Link, part: SumsPart) -> None:
+        self.totals_download.on_part(link, part)
+        self._catch_up.schedule_check()
+
+    def _on_seals(self, link: Link, seals: Seals) -> object:
+        if self.consensus.is_duplicate(link, seals):
+            return NO_CHANGE
+        if novel_bytes := self.consensus.on_seals(link, seals):
+            self._catch_up.on_new_data(link, novel_bytes)
+        self._catch_up.schedule_check()
+        return None
+
+    def _on_state_votes(self, link: Link, votes: StateVotes) -> None:
+        self.handover.on_state_votes(link, votes)
+        self.checkpoints.on_state_votes(link, votes)
+
+    def _on_step_down(self, _: interface.StepDown) -> None:
+        assert self.autopilot is not None, "only a peer with the autopilot steps down"
+        self.autopilot.step_down()
+
+    # ---------------------------------------------------------------- hooks
+
+    def start(self) -> None:
+        self.recovery_wait.start()
+        if self.autopilot is not None:
+            self.autopilot.start()
+
+    def on_link_up(self, up: interface.LinkUp, link: Link | None) -> None:
+        """Handle a new connection, and the link that the overlay has made of it, if any."""
+        if self.autopilot is not None:
+            self.autopilot.ranking.on_link_up(up)
+        if link is not None:
+            self.consensus.absence.on_link_up(link)
+            self.backfill.on_link_up()
+            self.tunnels.on_link_up(link)
+        elif up.via is not None:
+            self.tunnels.on_failed(interface.TunnelFailed(up.peer_id, up.via))
+
+    def on_link_down(self, down: interface.LinkDown) -> None:
+        peering = self._gossip.peering
+        link = peering.links.get(down.link)
+        if link and not (down.violation or peering.runs_other_release(link, down)):
+            self.handover.on_link_closed(link)
+
+    def on_flags_changed(self) -> None:
+        if self.autopilot is not None:
+            self.autopilot.follow_volunteers()
+
+    def on_compare(self, link: Link, compare: Compare) -> None:
+        self.checkpoints.on_number(link, compare.checkpoint)
+        self.handover.on_number(link, compare.checkpoint)
+        self.pruning.on_seal_number(link, compare.seal_number)
+        self.state_sync.on_history(link, compare.history_begins)
+        self.consensus.on_number(link, compare.seal_number, compare.view)
+        self.flood_watch.on_seal_number(link, compare.seal_number)
+        self.checkpoints.send_votes(link)  # which needs the link's seal number
+
+    def after_step(self) -> None:
+        """Call each component's ``after_step`` hook, including those of the market.
+
+        A hook runs after those whose results it needs:
+
+        1. State sync comes first, because a checkpoint replaces the state that all others read.
+        2. Approvals are queued before the signer runs, so that it signs them in this step.
+        3. Checkpoints and trade totals precede consensus, whose votes may have to wait for them.
+        4. A seal that consensus commits lifts backpressure, and may change the markets.
+        5. Catching up is judged on the resulting state. Approval requests and backfill wait for it.
+        6. The autopilot answers those requests, and the signer runs again for its approvals.
+
+        The hooks before consensus see its seal in the next step.
+        """
+        freshness = self.freshness
+        self._install_checkpoint()
+        self._follow_seals()
+        self.recovery_watch.after_step()
+        self.recovery_wait.after_step()
+        self.held_answers.after_step(freshness.has_entries)
+        self.late_orders.after_step(is_caught_up=freshness.is_caught_up)
+        self._signer.after_step()
+        self.checkpoints.after_step()
+        self.totals_download.after_step()
+        self.consensus.after_step()
+        self._lift_backpressure()
+        self.blocks.after_step()
+        if self.replica.table.genesis is not self._listed:
+            self._report_markets()
+        if freshness.was_recovering_alone:
+            freshness.follow_recovery()
+        self._catch_up.after_step()
+        if freshness.is_caught_up:
+            self.approval_requests.after_step()
+        self.backfill.after_step()
+        if self.autopilot is not None:
+            self.autopilot.after_step()
+            self._signer.after_step()
+
+    def _follow_seals(self) -> None:
+        """Call the hooks that react to seals, checkpoints and our own entries. Most steps bring
+        none, and skip these hooks unless one of them waits for something else.
+        """
+        replica = self.replica
+        sealed, log = replica.sealed, replica.logs.get(self._own_id)
+        own_length = None if log is None else log.length
+        position = sealed, sealed.number, replica.checkpoints[-1].number, own_length
+        if position == self._followed:
+            return
+        self.renewals.after_step()
+        self.roster_repeater.after_step()
+        self.tunnels.after_step()
+        is_waiting = self.renewals.is_waiting or self.roster_repeater.is_waiting
+        self._followed = None if is_waiting else position
+
+    def _report_markets(self) -> None:
+        """Emit ``NetworkContinued`` if the markets differ from those that the user last saw."""
+        self._listed = self.replica.table.genesis
+        genesis = self.replica.expected_genesis
+        if genesis is not self._reported and genesis.markets != self._reported.markets:
+            self._outbox.emit(markets_changed(before=self._reported, now=genesis))
+        self._reported = genesis
+
+    def _install_checkpoint(self) -> None:
+        own_length = self.state_sync.install_if_ready()
+        if own_length is not None:  # state sync has installed a checkpoint
+            self.consensus.splits.on_checkpoint_installed()
+            self.consensus.begin()
+            self.backfill.restart()
+            self._gossip.anti_entropy.restart()
+            self._catch_up.restart()
+            if self.replica.head(self._own_id).length > own_length:
+                self.vote_record.distrust_store()  # first, or a waiting order could be signed
+                self._signer.on_own_entries(None)
+            self._signer.check_may_sign()  # it may be the first state of a continued network
+
+    def _lift_backpressure(self) -> None:
+        """Sign waiting submissions if a newly committed seal has made room for them."""
+        own = self._signer.own
+        is_ready = own.in_flight is None and own.has_work
+        was_held_back = is_ready and self.backpressure.pressure is not Pressure.NONE
+        self.backpressure.after_step()
+        if was_held_back:
+            self._signer.next_batch()
+
+    def _on_own_entry(self, batch: InFlight) -> None:
+        self.backpressure.add(batch)
+        self.flood_watch.count((batch.entry,))
+        self._pace.measure(batch.entry)
+
+    # ---------------------------------------------------------------- queries
+
+    @property
+    def sync_progress(self) -> SyncProgress | None:
+        """The progress of the checkpoint download, if there is one."""
+        return self.state_sync.progress
+
+    @property
+    def is_sync_stuck(self) -> bool:
+        """Whether no link can prove the checkpoint that this peer needs."""
+        return self.state_sync.is_stuck
+
+    # ---------------------------------------------------------------- what changes in the market
+
+    def _extend_gossip(self) -> None:
+        push, anti_entropy = self._gossip.push, self._gossip.anti_entropy
+        push.on_timely_entry = self._pace.measure
+        push.entry_callbacks.append(self.flood_watch.count)
+        anti_entropy.view = lambda: self.consensus.voting.view
+        anti_entropy.checkpoint_number = lambda: self.checkpoints.number
+        TotalsScrub(self._context, divergences=self._gossip.divergences)
+
+    def _extend_signing(self) -> None:
+        own, head_check = self._signing.own, self._signing.head_check
+        head_check.obstacles[:0] = self.recovery_wait, self.recovery_watch
+        head_check.is_syncing = lambda: self.state_sync.knows_later_checkpoint
+        self.recovery_wait.change_callbacks.append(self._signer.on_obstacle_changed)
+        self._signing.store_recovery.are_votes_unknown = lambda: self.vote_record.is_recovering
+        own.guard.is_excluded = self.exclusion.is_excluded
+        own.calls = PrunedCalls(self.replica, self._own_id)
+        own.next_reissue, own.reissued_commands = self._next_reissue, self._reissued_commands
+        own.backpressure = self.backpressure
+        own.expected_market = lambda symbol: self.own_approvals.listings.expected(symbol, queued=())
+        self._signer.entry_callbacks.append(self._on_own_entry)
+
+    def _next_reissue(self) -> tuple[int, bytes] | None:
+        queue = self.replica.pruned_history.to_reissue
+        entry = queue.next(self.replica.head(self._own_id).length) if queue else None
+        return None if entry is None else (entry.kind, entry.payload)
+
+    def _reissued_commands(self) -> dict[int, bytes]:
+        entries = self.replica.pruned_history.to_reissue.entries()
+        return {entry.seq: entry.payload for entry in entries if entry.kind == KIND_COMMANDS}
+
+    def _extend_catching_up(self) -> None:
+        catch_up, freshness = self._catch_up, self.freshness
+        catch_up.freshness = freshness
+        catch_up.obstacles = [
+            Obstacle(lambda: self.state_sync.is_behind, PRUNED),
+            *catch_up.obstacles,
+            Obstacle(lambda: self.vote_record.is_recovering_alone, LATER_SEALS),
+            Obstacle(lambda: self.totals_download.is_awaited),
+            Obstacle(freshness.awaits_seal_number),
+        ]
+        self.recovery_wait.change_callbacks += [freshness.follow_recovery, catch_up.schedule_check]
+        catch_up.answered_callbacks.append(self.approval_requests.after_step)
+
+    def _may_lack_admissions(self) -> bool:
+        """Return whether the network has run, and may have members of whom the store has no record:
+        it is lost or has no seal, or is that of a witness in recovery.
+        """
+        findings = self._signing.findings
+        if findings.first_state.signs_at_once or not findings.first_state.has_network_run:
+            return False
+        return findings.is_store_lost or not self._has_seal or self.vote_record.is_recovering
+
+    @property
+    def _has_seal(self) -> bool:
+        return self.replica.sealed.number > self.replica.genesis.first_seal
+
+    # ---------------------------------------------------------------- construction
+
+    def _build_overlay(self, setup: Setup) -> None:
+        gossip = self._gossip
+        self.exclusion = Exclusion(self._context, peering=gossip.peering)
+        self.tunnels = Tunnels(
+            self._context,
+            peering=gossip.peering,
+            access=self._access,
+            pings=gossip.pings,
+            keypair=setup.keypair,
+            can_open=setup.transport.opens_tunnels,
+            can_relay=setup.transport.relays_tunnels,
+        )
+
+    def _build_state_sync(self, stored: StoredState, trusted: tuple[int, bytes] | None) -> None:
+        context, gossip, genesis = self._context, self._gossip, self.replica.genesis
+        if trusted is None and genesis.continues is not None:
+            first = CheckpointCertificate.first(genesis)
+            trusted = first.number, first.root(genesis.network_id)
+        self.checkpoints = Checkpoints(
+            context,
+            write_queue=gossip.write_queue,
+            peering=gossip.peering,
+            access=self._access,
+            keypair=self._signing.keypair,
+        )
+        self.checkpoints.restore(stored)
+        self.pruning = Pruning(
+            context, write_queue=gossip.write_queue, checkpoints=self.checkpoints
+        )
+        self.state_sync = StateSync(
+            context,
+            write_queue=gossip.write_queue,
+            apply_scheduler=gossip.apply_scheduler,
+            peering=gossip.peering,
+            pings=gossip.pings,
+            fetching=gossip.fetching,
+            checkpoints=self.checkpoints,
+            pruning=self.pruning,
+            trusted=trusted,
+        )
+        self.is_trust_unchecked = self.state_sync.is_trust_unchecked
+        self.missing_handovers = self.state_sync.missing_handovers
+        self.totals_download = TotalsDownload(context, peering=gossip.peering, pruning=self.pruning)
+        self._past_witnesses = PastWitnesses(context, checkpoints=self.checkpoints)
+
+    def _build_recovery(self) -> None:
+        context, gossip, signing = self._context, self._gossip, self._signing
+        self.vote_record = VoteRecord(context, gossip.pings, signing)
+        roll_call = RollCall(
+            context,
+            gossip,
+            signing,
+            record=self.vote_record,
+            past_witnesses=self._past_witnesses.members if self._is_volunteer else None,
+        )
+        self.recovery_wait = RecoveryWait(
+            context,
+            gossip,
+            signing,
+            access=self._access,
+            record=self.vote_record,
+            roll_call=roll_call,
+        )
+        self.recovery_watch = RecoveryWatch(context, peering=gossip.peering, access=self._access)
+        StrandedLog(context, pings=gossip.pings, access=self._access)
+        self.freshness = SealFreshness(
+            context,
+            gossip.peering,
+            is_caught_up=self._catch_up.freshness.is_caught_up,
+            record=self.vote_record,
+            has_all_seals=lambda: self.consensus.eligibility.has_all_seals,
+        )
+
+    def _build_consensus(self) -> None:
+        context, gossip, signing = self._context, self._gossip, self._signing
+        findings, peering = signing.findings, gossip.peering
+        self._pace = SealPace(context, peering=peering, pings=gossip.pings)
+        self.activation = Activation(
+            context, apply_scheduler=gossip.apply_scheduler, totals_download=self.totals_download
+        )
+        recovery = VoteRecovery(
+            context,
+            peering=peering,
+            state_sync=self.state_sync,
+            recovery_wait=self.recovery_wait,
+            rejoin=findings.first_state.has_network_run,
+        )
+        splits = ChainSplits(context, peering=peering)
+        eligibility = Eligibility(
+            context,
+            record=self.vote_record,
+            peering=peering,
+            guard=signing.own.guard,
+            head_check=signing.head_check,
+            totals_download=self.totals_download,
+            state_sync=self.state_sync,
+            recovery=recovery,
+            splits=splits,
+            first_state=findings.first_state,
+            recorded_seal=findings.start.bounds.seal_number,
+        )
+        has_run = bool(findings.stored.peers) or self._has_seal
+        absence = Absence(
+            context,
+            peering=peering,
+            dialling=gossip.dialling,
+            fetching=gossip.fetching,
+            freshness=lambda: self.freshness,
+            is_founding=findings.first_state.signs_at_once and not has_run,
+        )
+        self.consensus: ConsensusEngine = ConsensusEngine(
+            context,
+            write_queue=gossip.write_queue,
+            apply_scheduler=gossip.apply_scheduler,
+            peering=peering,
+            access=self._access,
+            pings=gossip.pings,
+            keypair=signing.keypair,
+            eligibility=eligibility,
+            fetching=gossip.fetching,
+            push=gossip.push,
+            state_sync=self.state_sync,
+            activation=self.activation,
+            totals_download=self.totals_download,
+            tunnels=self.tunnels,
+            pace=self._pace,
+            absence=absence,
+            recovery=recovery,
+            splits=splits,
+        )
+
+    def _build_backpressure(self) -> None:
+        context, peering = self._context, self._gossip.peering
+        self.flood_watch = FloodWatch(context, peering=peering)
+        self.backpressure = SealBackpressure(
+            context,
+            peering=peering,
+            throttle=Throttle(context, peering=peering, flood_watch=self.flood_watch),
+            has_stalled=self.consensus.stalls.has_stalled,
+        )
+
+    def _build_approvals(self) -> None:
+        context, own, head_check = self._context, self._signing.own, self._signing.head_check
+        self.own_approvals = approvals = OwnApprovals(
+            self.replica, self._own_id, lambda: self.held_answers.approvals + own.waiting_approvals
+        )
+        self.roster_repeater = RosterRepeater(
+            context,
+            own=own,
+            approvals=approvals,
+            head_check=head_check,
+            volunteer_record=self.vote_record if self._is_volunteer else None,
+        )
+        self.renewals = Renewals(context, own=own, approvals=approvals, head_check=head_check)
+        self.pruning.is_history_needed = self.renewals.needs_history
+        self.late_orders = LateOrders(
+            context, peering=self._gossip.peering, own=own, head_check=head_check
+        )
+        self.approval_requests = ApprovalRequests(
+            context, approvals=approvals, asks_operator=not self._is_volunteer
+        )
+        self.held_answers: HeldAnswers = HeldAnswers(
+            context, own=own, approvals=approvals, requests=self.approval_requests
+        )
+
+    def _build_handovers(self) -> None:
+        self.handover = Handover(
+            self._context,
+            peering=self._gossip.peering,
+            anti_entropy=self._gossip.anti_entropy,
+            checkpoints=self.checkpoints,
+            approvals=self.own_approvals,
+        )
+        self.earlier_handovers = EarlierHandovers(
+            self._context,
+            peering=self._gossip.peering,
+            anti_entropy=self._gossip.anti_entropy,
+            checkpoints=self.checkpoints,
+            state_sync=self.state_sync,
+            freshness=self.freshness,
+        )
+
+    def _build_ledger(self, keep_trades_ms: int | None, backfill_bytes: int | None) -> None:
+        self.blocks = LocalBlocks(
+            self._context,
+            checkpoints=self.checkpoints,
+            pruning=self.pruning,
+            keep_ms=keep_trades_ms,
+        )
+        self.exchange = BlockExchange(
+            self._context,
+            peering=self._gossip.peering,
+            dialling=self._gossip.dialling,
+            local=self.blocks,
+        )
+        self.is_block_denied = self.exchange.is_denied
+        self.backfill = Backfill(
+            self._context,
+            local=self.blocks,
+            exchange=self.exchange,
+            checkpoints=self.checkpoints,
+            pruning=self.pruning,
+            freshness=self.freshness,
+            max_bytes=backfill_bytes,
+        )
+
+    def _build_autopilot(self) -> "Autopilot":
+        # lazy: only volunteers need them
+        from gossipbook.finality.autopilot.fitness import Fitness
+        from gossipbook.finality.autopilot.pilot import Autopilot
+        from gossipbook.finality.autopilot.ranking import Ranking
+
+        fitness = Fitness(
+            self._context,
+            freshness=self.freshness,
+            own=self._signing.own,
+            head_check=self._signing.head_check,
+            eligibility=self.consensus.eligibility,
+            write_queue=self._gossip.write_queue,
+            backfill=self.backfill,
+        )
+        return Autopilot(
+            self._context,
+            peering=self._gossip.peering,
+            own=self._signing.own,
+            approvals=self.own_approvals,
+            proposals=self.approval_requests,
+            apply_scheduler=self._gossip.apply_scheduler,
+            freshness=self.freshness,
+            blocks=self.exchange,
+            fitness=fitness,
+            ranking=Ranking(self._context, peering=self._gossip.peering, past=self._past_witnesses),
+        )
+
+
+def handover_tokens(message: Handovers) -> int:
+    """Return the rate limit cost of a ``Handovers`` message: 1, plus 1 per 16 signatures."""
+    return 1 + sum(len(certificate.votes) for certificate in message.certificates) // 16

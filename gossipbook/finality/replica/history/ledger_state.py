@@ -1,0 +1,48 @@
+"""The ledger's Merkle roots at a checkpoint, and the appending of later trades to them."""
+
+from collections.abc import Sequence
+
+from gossipbook.finality.replica.checkpointed_history import CheckpointedHistory
+from gossipbook.genesis import Genesis
+from gossipbook.ledger.query import Snapshot
+from gossipbook.ledger.tree import LedgerBlock, Origin, Reference, Segment, append
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.extension import MarketLedger
+
+
+class LedgerState:
+    """The ledgers of all markets at the latest checkpoint. A checkpoint from before activation
+    has no ledgers. In that case, each ledger starts empty at that checkpoint.
+    """
+
+    def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:
+        if (extension := checkpoint.extension) is not None:
+            self.origin, ledgers = extension.origin, extension.ledgers
+        else:
+            self.origin = Origin(checkpoint.state(genesis).time_ms, checkpoint.latest_entry_ms)
+            ledgers = tuple(
+                MarketLedger(total.trades, total.commands) for total in checkpoint.totals
+            )
+        new_market_count = len(genesis.markets) - len(ledgers)
+        self._ledgers = list(ledgers) + [MarketLedger()] * new_market_count
+
+    def snapshot(self, history: CheckpointedHistory, anchors: Sequence[Reference]) -> Snapshot:
+        """Return one market's ledger, with its final trades since the checkpoint."""
+        market = history.live
+        is_listed = market.index < len(self._ledgers)
+        ledger = self._ledgers[market.index] if is_listed else MarketLedger()
+        return Snapshot(market.symbol, self.origin, *ledger, history.segments(), anchors)
+
+    def appended(
+        self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
+    ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
+        """Append each market's encoded trades to its ledger; return the new ledgers and blocks."""
+        ledgers = list(self._ledgers)
+        blocks = []
+        for index, later in enumerate(segments):
+            if not later:
+                continue
+            roots, new_blocks = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
+            ledgers[index] = ledgers[index]._replace(roots=roots)
+            blocks += new_blocks
+        return tuple(ledgers), blocks

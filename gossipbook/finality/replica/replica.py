@@ -1,0 +1,520 @@
+"""The replica of a network with witnesses, whose seals make history final, so that it is pruned.
+
+It starts from a checkpoint, which replaces all earlier history: that of the genesis, or a later
+one. ``checkpointer.py`` makes and prunes checkpoints::
+
+    pruned | checkpoint -- seals -- checkpoint -- seals | unsealed entries
+
+An entry that is matched before its seal may be rolled back: by a late entry, at a cut and at a
+checkpoint. So a delivered entry waits in the *tail* until it is sealed or read, and is then matched
+exactly once. To the markets, a waiting entry is simply one that has not arrived.
+``gossip/framework/apply_scheduler.py`` decides how long it waits.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Self
+
+from gossipbook.finality.replica.checkpointed_history import CheckpointedHistory
+from gossipbook.finality.replica.checkpointer import Checkpointer
+from gossipbook.finality.replica.history.pruned import PrunedHistory
+from gossipbook.finality.replica.history.unwritten_blocks import UnwrittenBlocks
+from gossipbook.finality.replica.queries import SealedQueries
+from gossipbook.finality.replica.revisions.market_table import MarketTable
+from gossipbook.finality.replica.seal_cuts import SealCuts
+from gossipbook.finality.replica.sealed import SealedCalls, SealedHistory
+from gossipbook.genesis import Genesis
+from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
+from gossipbook.log.author_log import AuthorLog
+from gossipbook.log.clock import hlc_at, hlc_milliseconds
+from gossipbook.log.entry import KIND_COMMANDS, MAX_SEQ, NO_ENTRY, Entry, EntryId
+from gossipbook.log.fork import ForkProof
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER, LogId
+from gossipbook.log.merge import merge_key
+from gossipbook.log.seal import FinalSeal, Seal, Vote, with_final_votes
+from gossipbook.replica.calls import calls_in
+from gossipbook.replica.checkpoint import Checkpoint
+from gossipbook.replica.directory import Directory
+from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
+from gossipbook.replica.replica import Replica, by_author
+from gossipbook.replica.stored import StoredState
+from gossipbook.replica.trade_sums import TradeTotals
+from gossipbook.util.merkle import hash_bytes
+
+
+class SealedReplica(Replica):
+    """A replica that also holds the seals, checkpoints, market table and roster."""
+
+    sealed: SealedHistory
+    table: MarketTable
+    queries: SealedQueries
+
+    def __init__(
+        self,
+        genesis: Genesis,
+        settings: ReplicaSettings | None = None,
+        *,
+        owner: PeerId | None = None,
+        checkpoint: Checkpoint | None = None,
+    ) -> None:
+        """Start from ``checkpoint``, or from the genesis. The closed orders of ``owner`` survive
+        pruning. Market revisions in ``genesis`` take effect only when their seals arrive: see
+        ``expected_genesis``.
+        """
+        super().__init__(genesis, settings, owner=owner)
+        self._announced = genesis
+        self.unwritten = UnwrittenBlocks()
+        self.pruned_history = PrunedHistory(genesis.origin, owner)
+        self.roster = self.pruned_history.roster
+        self.roster.restore(genesis._roster)
+        self._reset_to(checkpoint or Checkpoint.of(genesis))
+
+    def _reset_to(self, checkpoint: Checkpoint) -> None:
+        """Replace all state with that of a checkpoint."""
+        state = checkpoint.state(self.genesis)
+        self.pruned_history.begin(checkpoint, state.time_ms)
+        sealed = SealedHistory(self.genesis, checkpoint.number, state, checkpoint.extension)
+        self._begin(checkpoint, sealed, sealed.table)
+        self._calls = SealedCalls(state.calls)
+        self._unsealed: dict[LogId, None] = {}  # authors with unsealed entries
+        self._tail: dict[EntryId, tuple[Entry, int]] = {}  # each with its number of commands
+        self.cuts = SealCuts(
+            _markets=self._markets,
+            _settings=self.settings,
+            _dirty=self._dirty,
+            _sealed=sealed,
+            _has_tail=lambda: self.tail_command_count > 0,
+        )
+        assert len(checkpoint.market_parts) == len(self.table.latest), "a market is missing"
+        self.checkpointed = [
+            CheckpointedHistory(self._add_market(part)) for part in checkpoint.market_parts
+        ]
+        """The history of each market, by index."""
+        self.queries = SealedQueries(
+            histories=self.checkpointed,
+            checkpoints=self.checkpoints,
+            table=self.table,
+            pruned_history=self.pruned_history,
+            announced=self._announced,
+            settings=self.settings,
+        )
+        proofs = {proof.author: proof for proof in state.proofs}
+        for author, begin, is_closed in state.logs:
+            log = self.logs[author] = self._new_log(author, begin)
+            self.delivery.set_applied_length(author, begin.length)
+            if is_closed:
+                log.close(proofs.get(author))
+            self._update_head(author, begin.length)
+        self.checkpointer = Checkpointer(
+            checkpoints=self.checkpoints,
+            seals=self.seals,
+            logs=self.logs,
+            markets=self._markets,
+            histories=self.checkpointed,
+            sealed=self.sealed,
+            calls=self._calls,
+            pruned_history=self.pruned_history,
+            unwritten=self.unwritten,
+            queries=self.queries,
+            guard=self.guard,
+        )
+
+    # ---------------------------------------------------------------- replaying history
+
+    @classmethod
+    def restored(
+        cls,
+        genesis: Genesis,
+        stored: StoredState,
+        settings: ReplicaSettings | None = None,
+        *,
+        local_ms: int,
+        owner: PeerId | None = None,
+        between_steps: Callable[[], None] | None = None,
+    ) -> Self:
+        replica = cls(genesis, settings, owner=owner, checkpoint=stored.checkpoint)
+        replica.clock.observe(stored.clock_high_water)
+        finals = with_final_votes(stored.seals, stored.votes)
+        replica.replay_history(
+            stored.entries, finals, stored.proofs, stored.asides, local_ms=local_ms
+        )
+        return replica
+
+    def replay_history(
+        self,
+        entries: Iterable[Entry],
+        finals: Iterable[FinalSeal],
+        proofs: Iterable[ForkProof] = (),
+        uncounted: Sequence[Entry] = (),
+        *,
+        local_ms: int,
+    ) -> None:
+        """Replay known history: each seal with the entries that it covers, then the unsealed rest.
+
+        The arguments are as for ``add_history``. Replay of seals stops at the first seal with
+        missing entries.
+        """
+        logs = by_author(entries)
+        added_counts = dict.fromkeys(logs, 0)
+        for final in finals:
+            seal, membership = final.seal, self.sealed.membership
+            if seal.parent != self.sealed.id:
+                continue
+            if not final.has_quorum(membership.witnesses, membership.quorum):
+                continue
+            for author, length, _ in seal.logs:
+                if log := logs.get(author):
+                    start = added_counts[author]
+                    added_counts[author] = max(start, length - log[0].seq)
+                    self.add(log[start : added_counts[author]], local_ms=local_ms)
+            if not self.holds(seal):
+                self._restore_branches(seal, uncounted, local_ms)
+                if not self.holds(seal):
+                    break
+            if self.checkpointer.lacks_totals_for(seal):
+                break
+            self.seal(*final)
+            if self.sealed.checkpoint_is_due:
+                self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
+        rest = [entry for author, log in logs.items() for entry in log[added_counts[author] :]]
+        self.add_history(rest, proofs, uncounted, local_ms=local_ms)
+
+    def _restore_branches(self, seal: Seal, uncounted: Sequence[Entry], local_ms: int) -> None:
+        """Add the branches of forked logs that a final seal covers, however long they are."""
+        self.add(uncounted, local_ms=local_ms)  # proves the forks
+        for author, length, head_id in seal.logs:
+            if author in self.logs:
+                self.logs[author].await_branch(length, head_id)
+        self.add(sorted(uncounted, key=lambda entry: -entry.seq), local_ms=local_ms)
+
+    # ---------------------------------------------------------------- levels and members
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether the upgrade seal is final."""
+        return self.table.is_active
+
+    @property
+    def awaits_activation(self) -> bool:
+        """Whether the network has history at level 0, so that its witnesses have yet to agree on
+        the trade totals. In a new network, the genesis determines those.
+        """
+        if self.is_upgraded:
+            return False
+        genesis = self.genesis
+        has_totals = genesis.continues is None or bool(genesis.continues.sums_digest)
+        return not has_totals or self.sealed.number > genesis.first_seal
+
+    @property
+    def level(self) -> int:
+        return self.table.level if self.is_upgraded else 0
+
+    @property
+    def directory(self) -> Directory:
+        return self.roster.directory
+
+    def may_write(self, author: LogId) -> bool:
+        """With witnesses, a key has only its first log."""
+        members = self.sealed.members
+        return len(author) == PEER_ID_SIZE_BYTES and (members is None or author in members)
+
+    @property
+    def members_may_change(self) -> bool:
+        return self.genesis.members is not None
+
+    def is_decided(self, author: PeerId, number: int) -> bool:
+        has_ended = number >= FIRST_FURTHER_NUMBER and self.has_begun  # with the previous network
+        return has_ended or self.is_sealed(author, number) or self.is_closed(author)
+
+    def unstated_keys(self) -> list[PeerId]:
+        return self.roster.unstated(filter(self.is_retired, self.authors()))
+
+    def forked_authors(self) -> list[LogId]:
+        return list(self._forked)
+
+    # ---------------------------------------------------------------- the tail
+
+    def _merge(self, delivered: Iterable[Entry]) -> None:
+        for entry in delivered:
+            self.clock.observe(entry.effective_hlc)
+            self._add_to_tail(entry)
+
+    def _add_to_tail(self, entry: Entry) -> None:
+        if command_count := self.command_count(entry):
+            assert entry.id not in self._tail, f"{entry!r} is waiting already"
+            self._tail[entry.id] = entry, command_count
+            self.tail_command_count += command_count
+
+    def _remove_from_tail(self, entry: Entry) -> bool:
+        """Remove an entry, and return whether it was waiting."""
+        if entry.id not in self._tail:
+            return False
+        _, command_count = self._tail.pop(entry.id)
+        self.tail_command_count -= command_count
+        return True
+
+    def _withdraw(self, delivered: Sequence[Entry]) -> None:
+        super()._withdraw([entry for entry in delivered if entry.id not in self._tail])
+        for entry in delivered:
+            self._remove_from_tail(entry)
+
+    def _held_from(self) -> dict[LogId, int]:
+        held_from = super()._held_from()
+        for entry, _ in self._tail.values():
+            held_from[entry.author] = min(entry.seq, held_from.get(entry.author, entry.seq))
+        return held_from
+
+    # ---------------------------------------------------------------- applying pending entries
+
+    @property
+    def has_work_before_tail(self) -> bool:
+        return bool(self._dirty) or self.sealed.checkpoint_is_due
+
+    def apply_pending(
+        self, *, now_us: int, local_ms: int, at_once: bool = False, with_tail: bool = True
+    ) -> list[Update]:
+        """Apply the pending entries, and then create a checkpoint if one is due."""
+        if with_tail:
+            tail, self._tail, self.tail_command_count = self._tail, {}, 0
+            for entry, _ in tail.values():
+                self._add_to_markets(entry)
+        updates = self._apply_to_markets(now_us, local_ms, at_once=at_once)
+        is_due = self.sealed.checkpoint_is_due and not self._dirty
+        if is_due and self.sealed.decide_on_checkpoint(self.checkpointer.snapshot):
+            updates += self.checkpointer.make(
+                follow_table=self._follow_table, watched=self.emits_updates
+            )
+            self.cuts.invalidate()
+            if with_tail and self.has_pending_work:  # a revision has made more entries readable
+                updates += self.apply_pending(now_us=now_us, local_ms=local_ms, at_once=True)
+        if not self._dirty:
+            self.cuts.on_all_applied(now_us)
+        self.checkpointer.encode_ahead()
+        return updates
+
+    def _on_applied(self, market: MarketReplica) -> None:
+        history = self.checkpointed[market.index]
+        if self.table.is_active:
+            self.guard.run(market, history.encode_final_trades)
+        self.guard.run(market, lambda: history.update_indexes(self.owner))
+
+    def next_apply_us(self) -> int | None:
+        waiting = [self.deferrals.due_us(self._markets[index]) for index in self._dirty]
+        return min(waiting, default=0 if self.sealed.checkpoint_is_due else None)
+
+    # ---------------------------------------------------------------- unsealed entries
+
+    def _on_head_change(self, log: AuthorLog, length: int) -> None:
+        if length > log.sealed_length:
+            self._unsealed[log.author] = None
+        else:
+            self._unsealed.pop(log.author, None)
+        if log.author == self.owner:
+            self.pruned_history.follow_own_log(log)
+
+    def unsealed_authors(self) -> list[LogId]:
+        """Return the authors that have unsealed entries."""
+        return list(self._unsealed)
+
+    def oldest_unsealed_ms(self) -> int | None:
+        """Return the time of the oldest entry that a seal could cover, or None. Returns 0 if a
+        forked log is waiting to be closed.
+        """
+        if self._forked:
+            return 0
+        entries = map(self.first_unsealed, self._unsealed)
+        return min([entry.time_ms for entry in entries if entry is not None], default=None)
+
+    def merged_entries(self) -> list[Entry]:
+        """The sealed entries come first, seal by seal."""
+        lengths = {author: log.first for author, log in self.logs.items()}
+        merged: list[Entry] = []
+        for seal, _ in self.seals:
+            covered: list[Entry] = []
+            for author, length, _ in seal.logs:
+                covered += self.logs[author].between(lengths[author], length)
+                lengths[author] = length
+            merged += sorted(covered, key=merge_key)
+        rest = [
+            entry
+            for author, log in self.logs.items()
+            for entry in log.between(lengths[author], log.length)
+        ]
+        return merged + sorted(rest, key=merge_key)
+
+    # ---------------------------------------------------------------- seals
+
+    def holds(self, seal: Seal) -> bool:
+        """Return whether the replica has every entry that a seal covers."""
+        return all(
+            author in self.logs and self.logs[author].run_to(length, head_id) is not None
+            for author, length, head_id in seal.logs
+        )
+
+    def seal(self, seal: Seal, certificate: tuple[Vote, ...] = ()) -> None:
+        """Commit the next final seal. The replica must have all entries that the seal covers, and
+        no checkpoint may be due.
+        """
+        assert not self.sealed.checkpoint_is_due, (
+            "a checkpoint is due; call apply_pending() before the next seal"
+        )
+        if self.table.is_activated_by(seal):
+            totals = self.checkpointer.totals_committed_by(seal)
+            assert totals is not None, f"the trade totals of upgrade seal {seal.number} are missing"
+            self.adopt_totals(self.checkpoints[-1].number, totals)
+        self.seals.append(FinalSeal(seal, certificate))
+        covered: list[Entry] = []
+        for author, length, head_id in seal.logs:
+            log = self._log(author)
+            run = log.run_to(length, head_id)
+            assert run is not None, f"seal {seal.number} covers entries that are missing"
+            added, voided = log.seal(run)
+            self._void(author, voided)
+            self._merge(self.delivery.deliver_sealed(author, run))
+            self._unsealed.pop(author, None)  # the next draft prefers the authors that have waited
+            self._update_head(author, len(added) - len(voided))
+            self.wanted.pop(author, None)
+            covered += run
+        covered.sort(key=merge_key)
+        self._seal_in_markets(covered, seal)
+        valid_proofs = filter(None, map(self.sealed.proof_in, seal.proofs))
+        proofs = {proof.key: proof for proof in valid_proofs}
+        assert len(proofs) == len(seal.proofs), "a final seal contains an invalid fork proof"
+        counts = [self.command_count(entry) for entry in covered]
+        for entry, count in zip(covered, counts, strict=True):
+            if count and entry.client_ids:
+                self._calls.add(calls_in(entry))
+        self.roster.add_sealed(seal.number, covered, self.sealed.membership, self.is_retired)
+        _, removed, replaced = self.sealed.advance(
+            seal,
+            covered,
+            closed=lambda author: author in proofs or self.is_closed(author),
+            has_endowment=self.has_endowment,
+            command_counts=counts,
+        )
+        ended = {
+            author: proofs.get(author)
+            for author in [*proofs, *removed]
+            if not self.is_closed(author)
+        }
+        self.roster.add_retired(ended, replaced)
+        # Must precede ``_close``, which removes entries according to the new market table.
+        self._follow_table()
+        if ended:
+            self._close(seal, ended)
+        for author, _, _ in seal.logs:
+            self._advance(author)
+
+    def adopt_totals(self, number: int, totals: TradeTotals) -> None:
+        """Adopt the certified trade totals at a retained checkpoint."""
+        if not self.pruned_history.is_certified or totals != self.pruned_history.totals_at(number):
+            self.pruned_history.adopt(number, totals)
+            self.change_count += 1  # an upgrade seal may have waited for them
+
+    def _follow_table(self) -> None:
+        """Update the markets after a change to the market table. Create the newly listed markets,
+        and queue for matching each unsealed entry that refers to a new revision.
+        """
+        if self.table.genesis is self.genesis:
+            return
+        known_count = len(self.genesis.revisions)
+        self.genesis = self.table.genesis
+        while len(self._markets) < len(self.table.latest):
+            self.checkpointed.append(CheckpointedHistory(self._add_market()))
+        for author in self._unsealed:
+            log = self.logs[author]
+            for entry in log.between(log.sealed_length, self.delivery.applied_length(author)):
+                if any(number >= known_count for number, _ in entry.decoded):
+                    self._add_to_tail(entry)
+
+    def _seal_in_markets(self, entries: list[Entry], seal: Seal) -> None:
+        by_market: dict[int, list[Entry]] = {}
+        for entry in entries:
+            if self._remove_from_tail(entry):
+                self._add_to_markets(entry)
+            for index, _ in self.commands_in(entry):
+                by_market.setdefault(index, []).append(entry)
+        for index, concerned in by_market.items():
+            self.checkpointed[index].seal(concerned, seal)
+            self._dirty[index] = None
+
+    def _close(self, seal: Seal, ended: Mapping[PeerId, ForkProof | None]) -> None:
+        """Close the logs of forked or removed authors, and cancel their resting orders."""
+        for author, proof in ended.items():
+            if author not in self.logs:
+                self.logs[author] = self._new_log(author)
+            voided = self.logs[author].close(proof)
+            self._void(author, voided)
+            self.delivery.set_applied_length(author, self.logs[author].length)
+            self._forked.pop(author, None)
+            self._update_head(author, -len(voided))
+        closing = [_closing_entry(author, seal) for author in sorted(ended)]
+        for market in self._markets:
+            for entry in closing:
+                market.order.add(entry)
+            self.checkpointed[market.index].seal(closing, seal)
+            self._dirty[market.index] = None
+        for author in ended:
+            self._advance(author)
+
+    # ---------------------------------------------------------------- checkpoints
+
+    def install_checkpoint(self, checkpoint: Checkpoint, *, local_ms: int) -> list[Update]:
+        """Replace the local state with a checkpoint, then replay the local history after it."""
+        emitted = self.checkpointer.emitted_before(checkpoint) if self.emits_updates else None
+        was_watched, was_traced = self.watched, self.traced
+        self.watched = self.traced = False
+        entries = [entry for log in self.logs.values() for entry in log.entries]
+        uncounted = [entry for log in self.logs.values() for entry in log.uncounted()]
+        proofs = [proof for proof in self.proofs() if not self.is_closed(proof.author)]
+        later = [final for final in self.seals if final.seal.number > checkpoint.number]
+        # An applied entry is not held back again, even if the clock was set back since.
+        applied_ms = hlc_milliseconds(self.clock.high_water) - self.settings.tolerance_ms + 1
+        if checkpoint.number > self.sealed.number:
+            self._skip_to(checkpoint)
+        else:
+            self._reset_to(checkpoint)
+        self.replay_history(entries, later, proofs, uncounted, local_ms=max(local_ms, applied_ms))
+        self.change_count += 1
+        self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
+        self.watched, self.traced = was_watched, was_traced
+        if emitted is None:
+            return self.checkpointer.take_totals_updates(watched=False)
+        return self.checkpointer.updates_after(checkpoint, emitted)
+
+    def _skip_to(self, checkpoint: Checkpoint) -> None:
+        """Skip ahead to a later checkpoint, and record which of this peer's orders closed in
+        between.
+        """
+        ended = self.checkpointer.end_history(checkpoint)
+        self.roster.skip_history(lambda key: self.may_write(key) or self.has_endowment(key))
+        self._reset_to(checkpoint)
+        self.checkpointer.record_missed_orders(ended)
+
+    def repair_pruned_totals(self) -> list[str]:
+        """Repair the trade totals up to the latest checkpoint; return the corrupt markets."""
+        symbols = self.pruned_history.repair_totals()
+        self._healed_count += len(symbols)
+        return symbols
+
+
+def as_sealed(replica: Replica) -> SealedReplica:
+    """Return the replica of a network with witnesses, with its own type."""
+    assert isinstance(replica, SealedReplica), "a network without witnesses has no seals"
+    return replica
+
+
+def _closing_entry(author: PeerId, seal: Seal) -> Entry:
+    """Return the synthetic entry that follows a seal and cancels an author's resting orders."""
+    entry = Entry(
+        author=author,
+        seq=MAX_SEQ,
+        prev=NO_ENTRY,
+        hlc=hlc_at(seal.time_ms),
+        kind=KIND_COMMANDS,
+        names=(),
+        payload=b"",
+        signature=b"",
+        entry_id=EntryId(hash_bytes(b"gossipbook/1 closed", seal.id, author)),
+    )
+    entry.merge_key = entry.hlc, author, MAX_SEQ
+    return entry

@@ -1,0 +1,205 @@
+"""Validates a retried ``submit`` after the log entry of the original call was pruned.
+
+A checkpoint keeps only the client id and log position of a pruned call. The retry is therefore
+compared with the author's orders at that checkpoint: the resting ones and the retained closed ones.
+An order's market, side and type never change. A replacement may change its price, quantity and
+expiry. Those three are compared only if no replacement can lie between the call and the checkpoint.
+"""
+
+from collections.abc import Sequence
+from typing import cast
+
+from gossipbook.book.commands import SIDES
+from gossipbook.book.events import OrderStatus
+from gossipbook.book.order_types import ORDER_TYPES
+from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
+from gossipbook.errors import ClientIdTooOld
+from gossipbook.finality.replica.checkpoint_reads import RestingTerms, resting_orders
+from gossipbook.finality.replica.replica import SealedReplica
+from gossipbook.gossip.signing.idempotency import OwnCalls, expiry_matches
+from gossipbook.gossip.signing.round_cap import has_had_close, may_have_been_capped
+from gossipbook.identity import PeerId
+from gossipbook.log.clock import hlc_at
+from gossipbook.log.ids import FIRST_FURTHER_NUMBER, is_same_log, located
+from gossipbook.replica.calls import Call
+from gossipbook.replica.checkpoint import Checkpoint
+
+Position = tuple[int, int]
+"""The seq of an entry in the author's log, and the index of a command in that entry."""
+
+_TYPE_OUTCOMES = {outcome for order_type in ORDER_TYPES for outcome in order_type.outcomes}
+"""The outcomes that depend on an order's type. Any other outcome says nothing about the type."""
+
+
+class PrunedCalls(OwnCalls):
+    """A key's calls with witnesses: those in its log, and those in the oldest retained checkpoint.
+
+    No fork voids a call here, and the engine rejects no repeats. Only a continuation can have
+    inherited several calls with one id.
+    """
+
+    _replica: SealedReplica
+
+    def __init__(self, replica: SealedReplica, author: PeerId) -> None:
+        super().__init__(replica, author)
+        self._since: Checkpoint | None = None
+        self._pruned: PrunedOrders | None = None  # decoded when a retry first needs it
+        self._highest_pruned_id = 0
+
+    def find(self, client_id: int, commands: Sequence[Instruction] = ()) -> Call | None:
+        """Raises ``ClientIdTooOld`` if the id is in pruned history."""
+        calls = self._find_all(client_id)
+        if not calls and client_id <= self._highest_pruned_id:
+            raise ClientIdTooOld(
+                f"client_id={client_id} lies in pruned history, so it is unknown whether this call "
+                f"was placed: only ids after {self._highest_pruned_id} are retained. Check your "
+                "trades and open orders, and give new calls a higher id"
+            )
+        if len(calls) < 2:
+            return calls[0] if calls else None
+        calls.sort(key=lambda call: (call.seq < FIRST_FURTHER_NUMBER, call.seq))
+        return next((call for call in calls if self.is_same(call, commands)), calls[-1])
+
+    def is_same(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        """Pruned details are assumed to match."""
+        return self._matches(call, commands)
+
+    def _may_match(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        if self._entries_of(call):
+            return True  # the entry arrived before the seal that lists its market's revision
+        if self._pruned is None:
+            self._pruned = PrunedOrders(self._replica, self._author)
+        return self._pruned.could_come_from(call, commands)
+
+    def _is_void(self, call: Call) -> bool:
+        return False
+
+    def _aimed_at_original(self, command: Instruction) -> Instruction:
+        return command
+
+    def highest_id(self) -> int:
+        return max(super().highest_id(), self._highest_pruned_id)
+
+    def _index_new_entries(self) -> None:
+        replica = self._replica
+        if self._since is not replica.checkpoints[0]:
+            self._since = replica.checkpoints[0]
+            known = [call for call in self._since.calls if call.author == self._author]
+            self._calls = {}
+            for call in known:
+                log_id, _ = located(call.author, call.seq)
+                self._calls.setdefault(log_id, {})[call.client_id] = call
+            self._highest_pruned_id = max((call.client_id for call in known), default=0)
+            self._pruned = None
+            self._indexed_lengths = {}
+        super()._index_new_entries()
+
+
+class PrunedOrders:
+    """One author's orders at a replica's oldest retained checkpoint."""
+
+    def __init__(self, replica: SealedReplica, author: PeerId) -> None:
+        checkpoint = replica.checkpoints[0]
+        self._log_head = checkpoint.begins[author]
+        self._has_further_logs = checkpoint.ended_logs.has_key(author)
+        self._resting = resting_orders(checkpoint, replica.genesis, author)
+        self._replica = replica
+        self._closed = {
+            (order.order_id.seq, order.order_id.index): order
+            for order in replica.pruned_history.closed(checkpoint.number)
+            if order.order_id.author == author
+        }
+
+    def could_come_from(self, call: Call, commands: Sequence[Instruction]) -> bool:
+        """Return whether ``commands`` may be a retry of ``call``, whose entry has been pruned.
+
+        The original commands are gone, so the retry is compared with the author's retained orders.
+        """
+        has_later_entries = self._has_further_logs or call.seq + 1 < self._log_head.length
+        replaced = {
+            (command.target_seq, command.target_index)
+            for command in commands
+            if isinstance(command, Replacement)
+        }
+        for index, command in enumerate(commands, call.first):
+            position = call.seq, index
+            may_be_replaced = has_later_entries or position in replaced
+            if not self._matches(position, command, may_be_replaced=may_be_replaced):
+                return False
+        return True
+
+    def _matches(self, position: Position, command: Instruction, *, may_be_replaced: bool) -> bool:
+        resting, closed = self._resting.get(position), self._closed.get(position)
+        if not isinstance(command, Placement):
+            if resting is not None or closed is not None:
+                return False
+            return not (isinstance(command, Cancellation) and self._survived(position, command))
+        if resting is not None:
+            return self._matches_resting(command, resting, may_be_replaced=may_be_replaced)
+        if closed is not None:
+            return self._matches_closed(command, closed, may_be_replaced=may_be_replaced)
+        return True
+
+    def _survived(self, position: Position, cancellation: Cancellation) -> bool:
+        """Return whether the target of a cancel is still resting, although the cancel would have
+        removed it. ``position`` is where the cancel would be in the author's log.
+        """
+        target = cancellation.target_seq, cancellation.target_index
+        order = self._resting.get(target)
+        if order is None or target >= position or not is_same_log(target[0], position[0]):
+            return False
+        return self._terms(order).market == cancellation.market
+
+    def _terms(self, order: RestingTerms) -> Placement:
+        """Return the order as a placement in current ticks and lots, to compare with a retry."""
+        return cast(Placement, self._replica.table.convert(order.terms))
+
+    def _matches_resting(
+        self, command: Placement, order: RestingTerms, *, may_be_replaced: bool
+    ) -> bool:
+        terms = self._terms(order)
+        if (command.market, command.side) != (terms.market, terms.side):
+            return False
+        if command.order_type != terms.order_type:
+            return False
+        if may_be_replaced:
+            # A replacement can set or move an expiry, but not remove it.
+            return command.expires_ms == 0 or terms.expires_ms != 0
+        if (command.price, command.quantity) != (terms.price, terms.quantity):
+            return False
+        genesis, stored_ms = self._replica.genesis, terms.expires_ms
+        if stored_ms and has_had_close(command, genesis):
+            return True  # a market close may have shortened any expiry
+        if may_have_been_capped(command, genesis, stored_ms=stored_ms, signed_ms=order.signed_ms):
+            return True
+        # An entry dated before its predecessor counts as one logical tick after it, so only a
+        # timestamp without logical ticks is certain to be the time of the signature.
+        is_exact = genesis.continues is None and self._log_head.hlc == hlc_at(order.signed_ms)
+        return expiry_matches(
+            command.expires_ms,
+            stored_ms=stored_ms,
+            signed_ms=order.signed_ms,
+            first_signed_by_ms=None if is_exact else order.signed_ms,
+        )
+
+    def _matches_closed(
+        self, command: Placement, order: OrderStatus, *, may_be_replaced: bool
+    ) -> bool:
+        market = self._replica.genesis.revisions[command.market]
+        if (market.symbol, SIDES[command.side]) != (order.order_id.market, order.side):
+            return False
+        price = market.ticks_to_price(command.price) if command.price else None
+        if (price is None) != (order.price is None):
+            return False
+        order_type, outcome = ORDER_TYPES[command.order_type], (order.state, order.reason)
+        if outcome in _TYPE_OUTCOMES and outcome not in order_type.outcomes:
+            return False
+        may_have_rested = order_type.rests and order.state != "rejected"
+        # An outcome that is not final may stem from a replacement after the checkpoint.
+        if may_have_rested and (may_be_replaced or not order.final):
+            return True
+        genesis = self._replica.genesis
+        may_expire = command.expires_ms or genesis.continues or has_had_close(command, genesis)
+        if order.reason == "expired" and not may_expire:
+            return False
+        return (price, market.lots_to_quantity(command.quantity)) == (order.price, order.quantity)

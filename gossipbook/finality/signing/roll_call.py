@@ -1,0 +1,224 @@
+"""The roll call: whom a lost, restored or copied store must hear from, however long that takes.
+
+In a closed group with a sole witness, most members may be out of date, and would confirm an old
+store in good faith. A second entry would then fork the key, and a second seal would split final
+results. So the peer awaits those who can know::
+
+    this peer is        it awaits       which is heard once it is linked, and
+    the sole witness    every member    has delivered all its seals and entries
+    another member      the witness     is not recovering, and has delivered its seals and our log
+
+A recovering witness needs only the members' reports, and not their signatures. So a witness and a
+member that recover together do not wait for each other: the witness finishes first. It then holds
+whatever the others had of that member's log.
+
+The members are those of the latest seal that has arrived. So the list follows the admissions and
+removals that the store had lost. A key that has forked or was removed is not awaited.
+
+The store records the roll call and the members that were heard, who need not be online together or
+in one run. A backup or a copy that is made meanwhile begins anew, since its original goes on.
+
+A member whose claims stay unproven is not heard. But it holds the witness up only for
+``CLAIM_TIMEOUT_US``, as long as it stays linked.
+
+An open network lists no members. There, only a volunteer has a roll call, of the past witnesses:
+the autopilot passes the sole seat on at every stop, so one of them may have taken over.
+
+With ``accept_loss``, nobody is awaited. The timed wait (``recovery_wait.py``) remains.
+"""
+
+from collections.abc import Callable
+
+from gossipbook.finality.component import FinalityComponent
+from gossipbook.finality.signing.vote_record import VoteRecord
+from gossipbook.finality.sole_witness import MAX_HUB_MEMBERS
+from gossipbook.gossip.components import Gossip
+from gossipbook.gossip.framework.claims import CLAIM_TIMEOUT_US, ClaimTimer
+from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.overlay.link import Link, PerLink
+from gossipbook.gossip.overlay.status_flags import StatusFlag
+from gossipbook.gossip.signing.components import Signing
+from gossipbook.identity import PeerId, short
+from gossipbook.randomness import random_subset
+from gossipbook.replica.recovery_mark import ROLL_CALL_KEY, RecoveryMark, RollCallRecord
+from gossipbook.replica.stored import NEVER
+
+AWAITS_EVERY_MEMBER = (
+    "this sole witness's store was lost, restored or copied, so it signs and finalizes nothing "
+    "until it has heard from {names}; have each of them run their peer once. If they are gone for "
+    "good, or if a router keeps them from this peer, start it once with --accept-loss "
+    "(accept_loss=True): final trades that only they hold are then lost, and this key may fork"
+)
+
+AWAITS_WITNESS = (
+    "this key's store was lost, restored or copied, and other members may lack its latest orders. "
+    "So it signs nothing until it has heard from {names}; have that sole witness run its peer, "
+    "and finish any recovery of its own. If it is gone for good, or if a router keeps it from "
+    "this peer, start once with --accept-loss (accept_loss=True), which may fork this key"
+)
+
+MAX_NAMES_IN_NOTICE = 10
+
+
+class RollCall(FinalityComponent):
+    """Tracks who has been heard. Only a volunteer has ``past_witnesses``."""
+
+    def __init__(
+        self,
+        context: Context,
+        gossip: Gossip,
+        signing: Signing,
+        *,
+        record: VoteRecord,
+        past_witnesses: Callable[[], frozenset[PeerId]] | None,
+    ) -> None:
+        super().__init__(context)
+        findings, stored = signing.findings, signing.findings.stored
+        self._write_queue = gossip.write_queue
+        self._peering = gossip.peering
+        self._guard = signing.own.guard
+        self._head_check = signing.head_check
+        self._record = record
+        self._accepts_loss = findings.start.accept_loss
+        self._copy_id = findings.start.recorded.copy_id
+        self._past_witnesses = past_witnesses
+        self._stored = stored.peers.get(ROLL_CALL_KEY, b"")
+        is_in_doubt = findings.is_store_restored or bool(self._stored)
+        self._is_log_in_doubt = is_in_doubt and not findings.first_state.signs_at_once
+        has_lost_seals = bool(stored.damage) or RecoveryMark.decode(stored.votes_from) is not None
+        self.is_open = self._is_log_in_doubt or has_lost_seals or bool(self._stored)
+        """Whether the store may lack entries or seals of its key. Otherwise nobody is awaited."""
+        self._heard = set(RollCallRecord.heard_by(self._copy_id, self._stored))
+        self._heard_witness: PeerId | None = None
+        self._overdue: set[PeerId] = set()  # linked members whose claims have had their time
+        self._claim_timers = PerLink(lambda _: ClaimTimer())
+        self._first_reports = PerLink(lambda _: NEVER)  # seal numbers, since a witness moves on
+        record.distrust_callbacks.append(self._open)
+        self._peering.pings.ping_round_callbacks.append(self._seek)
+
+    @property
+    def missing(self) -> set[PeerId]:
+        """The keys that this peer still awaits."""
+        if self._accepts_loss:
+            return set()
+        return self._awaited() - self._heard_in_role()
+
+    @property
+    def needs_no_answer(self) -> bool:
+        """Whether the user accepts a loss, and the store has a history from which to go on."""
+        replica = self._replica
+        has_history = replica.sealed.number > replica.genesis.first_seal
+        return self._accepts_loss and self.is_open and self._is_closed_group and has_history
+
+    def notice(self) -> str | None:
+        """Return whom this peer awaits, and the remedy; None if it awaits nobody."""
+        if not (missing := self.missing):
+            return None
+        known = self._replica.roster.directory.names(self._replica.genesis.names)
+        names = sorted(known.get(key) or short(key) for key in missing)
+        if len(names) > MAX_NAMES_IN_NOTICE:
+            names[MAX_NAMES_IN_NOTICE:] = [f"and {len(names) - MAX_NAMES_IN_NOTICE} more"]
+        text = AWAITS_EVERY_MEMBER if self._sole_witness.is_this_peer else AWAITS_WITNESS
+        return text.format(names=", ".join(names))
+
+    def after_step(self) -> None:
+        """Record who has been heard, and close the roll call once the store has recovered."""
+        if not self.is_open:
+            return
+        if self._sole_witness.is_this_peer:
+            self._hear_members()
+        else:
+            self._hear_witness()
+        if self._has_recovered():
+            self.is_open = self._is_log_in_doubt = False
+            self._heard, self._heard_witness = set(), None
+            self._save(b"")
+        elif self._awaited():
+            self._save(RollCallRecord(self._copy_id, frozenset(self._heard)).encode())
+
+    @property
+    def _is_closed_group(self) -> bool:
+        return self._sole_witness.key is not None and self._replica.sealed.members is not None
+
+    def _awaited(self) -> set[PeerId]:
+        """Return the keys that must be heard, including those that have been."""
+        replica, witness = self._replica, self._sole_witness.key
+        if not self.is_open or witness is None:
+            return set()
+        if witness != self._own_id:
+            may_sign = self._guard.is_member and not self._guard.has_ended
+            is_needed = self._is_log_in_doubt and self._is_closed_group and may_sign
+            return {witness} if is_needed else set()
+        if not self._record.is_recovering_alone:
+            return set()
+        keys = replica.sealed.members or (self._past_witnesses() if self._past_witnesses else ())
+        return {key for key in keys if key != self._own_id and not replica.is_closed(key)}
+
+    def _heard_in_role(self) -> set[PeerId | None]:
+        """A lost store may show the wrong role at first, and each role has its own condition."""
+        if self._sole_witness.is_this_peer:
+            return {*self._heard, *self._overdue}
+        return {self._heard_witness}
+
+    def _hear_members(self) -> None:
+        replica, now_us = self._replica, self._outbox.now_us
+        progress = replica.sealed.number + replica.head(self._own_id).length
+        unheard = self._awaited() - self._heard
+        self._overdue.clear()
+        for link in self._peering.member_links():
+            if link.peer_id not in unheard:
+                continue
+            timer = self._claim_timers[link]
+            if self._has_delivered(link):
+                self._heard.add(link.peer_id)
+            elif self._head_check.is_syncing():
+                timer.reset()
+            elif timer.wait(now_us, progress=progress) >= CLAIM_TIMEOUT_US:
+                self._overdue.add(link.peer_id)
+
+    def _has_delivered(self, link: Link) -> bool:
+        has_reported = link.has_sent_frontier and self._confirms_log(link)
+        if not (has_reported and 0 <= link.seal_number <= self._replica.sealed.number):
+            return False
+        return all(
+            link.reported_length(head.author) <= head.length or head.forked_at is not None
+            for head in map(self._replica.head, link.logs)
+        )
+
+    def _confirms_log(self, link: Link) -> bool:
+        return self._guard.has_ended or self._head_check.is_confirmed_by(link)
+
+    def _hear_witness(self) -> None:
+        for link in self._peering.witness_links():
+            if link.seal_number < 0 or not link.has_pinged or link.has(StatusFlag.LOST_VOTES):
+                continue
+            reported = self._first_reports[link] = min(self._first_reports[link], link.seal_number)
+            is_current = reported <= self._replica.sealed.number
+            if link.peer_id == self._sole_witness.key and is_current and self._confirms_log(link):
+                self._heard_witness = link.peer_id
+
+    def _has_recovered(self) -> bool:
+        """A later seal could still show that there is a sole witness, or that it is this peer."""
+        if self.missing or self._record.is_recovering or not self._guard.is_granted:
+            return False
+        if self._sole_witness.is_this_peer or self._heard_witness is not None:
+            return True
+        ours = self._replica.sealed.number
+        return all(link.seal_number <= ours for link in self._peering.member_links())
+
+    def _open(self) -> None:
+        self.is_open = self._is_log_in_doubt = True
+
+    def _save(self, value: bytes) -> None:
+        """The write follows those of the seals and entries that the heard members have sent."""
+        if value != self._stored:
+            self._stored = value
+            self._write_queue.add_peer(ROLL_CALL_KEY, value)
+
+    def _seek(self) -> None:
+        """Dial a few of the missing. In a small group, every member seeks the witness anyway."""
+        is_large = len(self._replica.sealed.members or ()) > MAX_HUB_MEMBERS
+        if is_large and (self.is_open or self._peering.awaited):
+            keys = random_subset(sorted(self.missing), self._config.link_target, self._random)
+            self._peering.await_keys(keys)
+            self._outbox.after("dial", 0)

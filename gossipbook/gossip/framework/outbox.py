@@ -1,0 +1,105 @@
+"""The outbox: collects the outputs of one protocol step.
+
+All components share one ``Outbox``, which keeps their outputs in order. It extends ``Timers``
+instead of holding one, because every step reads the time, and would pay for the indirection.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+from gossipbook.gossip.framework.events import Divergence, Event
+from gossipbook.gossip.framework.interface import Emit, LinkId, Output, Send
+from gossipbook.gossip.framework.timers import Timers
+
+Message: TypeAlias = tuple[Any, ...]
+"""A message between peers, as a named tuple. ``finality/messages.py`` lists every kind."""
+
+
+@dataclass(slots=True)
+class GossipStatistics:
+    """A peer's gossip traffic counters since it started.
+
+    A received entry is "novel" if the peer did not have it yet, and otherwise a "duplicate".
+    """
+
+    sent_count: dict[str, int] = field(default_factory=dict)  # by kind of message
+    sent_bytes: dict[str, int] = field(default_factory=dict)
+    received_count: dict[str, int] = field(default_factory=dict)
+    received_bytes: dict[str, int] = field(default_factory=dict)
+    novel_entries: int = 0
+    novel_bytes: int = 0
+    duplicate_entries: int = 0
+    duplicate_bytes: int = 0
+    refused_messages: int = 0  # protocol violations, each of which closed a link
+    throttled_requests: int = 0  # ignored because they exceeded a link's rate limit
+    fetch_timeouts: int = 0
+    bisections: int = 0
+    audits: int = 0
+    divergences: dict[str, int] = field(default_factory=dict)  # by status
+    links_lost: int = 0
+
+    def count_sent(self, kind: str, size_bytes: int) -> None:
+        self.sent_count[kind] = self.sent_count.get(kind, 0) + 1
+        self.sent_bytes[kind] = self.sent_bytes.get(kind, 0) + size_bytes
+
+    def count_received(self, kind: str, size_bytes: int) -> None:
+        self.received_count[kind] = self.received_count.get(kind, 0) + 1
+        self.received_bytes[kind] = self.received_bytes.get(kind, 0) + size_bytes
+
+    @property
+    def total_sent_bytes(self) -> int:
+        """The sum of ``sent_bytes`` over all kinds of message."""
+        return sum(self.sent_bytes.values())
+
+
+class Outbox(Timers):
+    """The outputs of the current step, and the traffic statistics."""
+
+    def __init__(self, encode: Callable[[Message], bytes]) -> None:
+        super().__init__()
+        self.statistics = GossipStatistics()
+        self.sent_us: dict[LinkId, int] = {}
+        """When each open link last got a frame. Whoever closes a link removes it."""
+        self.on_frame_sent: Callable[[LinkId, int], None] = lambda link, size_bytes: None
+        """Called for each frame to an open link."""
+        self._encode = encode
+        self._sent: Message | None = None  # kept because it often goes to several links in a row
+        self._frame = b""
+        self._outputs: list[Output] = []
+        self._last_token = 0
+
+    def send(self, link: LinkId, message: Message, *, droppable: bool = False) -> None:
+        if type(message) is not type(self._sent) or message != self._sent:
+            self._frame = self._encode(message)
+            self._sent = message
+        data = self._frame
+        if link in self.sent_us:
+            self.sent_us[link] = self.now_us
+            self.on_frame_sent(link, len(data))
+        self.statistics.count_sent(type(message).__name__, len(data))
+        self._outputs.append(Send(link, data, droppable))
+
+    def emit(self, event: Event) -> None:
+        if isinstance(event, Divergence):
+            counts = self.statistics.divergences
+            counts[event.status] = counts.get(event.status, 0) + 1
+        self._outputs.append(Emit(event))
+
+    def put(self, output: Output) -> None:
+        self._outputs.append(output)
+
+    def next_token(self) -> int:
+        self._last_token += 1
+        return self._last_token
+
+    def take(self) -> list[Output]:
+        """Return and clear the outputs of this protocol step. If a timer is now due before the
+        driver's current deadline, the last output is a ``SetTimer``.
+        """
+        if self._held_us:
+            self._keep_holding()
+        if self._is_sooner:
+            self._announce(self._outputs)
+        outputs, self._outputs = self._outputs, []
+        return outputs

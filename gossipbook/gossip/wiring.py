@@ -1,0 +1,93 @@
+"""Constructs the components of a market, which are all that a peer without witnesses has.
+
+Each component owns the messages, timers and state of one mechanism. A component depends only on its
+own subsystem and on lower ones, and reaches higher ones through callbacks. The subsystems are, from
+highest to lowest::
+
+    catching up   whether this peer holds what its links hold
+    signing       this peer's own log
+    gossip        dissemination and anti-entropy
+    overlay       the links
+    framework     what all of them share: the outbox, the write queue and the apply scheduler
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from gossipbook.gossip.catch_up import CatchUp
+from gossipbook.gossip.codec import MARKET_CODEC, Codec
+from gossipbook.gossip.components import Gossip, TransportTraits
+from gossipbook.gossip.framework import interface
+from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.framework.config import GossipConfig
+from gossipbook.gossip.framework.outbox import Outbox
+from gossipbook.gossip.overlay.policy import Policy
+from gossipbook.gossip.signing.components import Signing
+from gossipbook.gossip.signing.first_state import (
+    Start,
+    examine,
+)
+from gossipbook.gossip.signing.pens import Pens
+from gossipbook.gossip.targets import ChooseTargets, Targets
+from gossipbook.identity import Keypair
+from gossipbook.randomness import SeededRandom
+from gossipbook.replica.recovery_mark import addresses_in
+from gossipbook.replica.replica import Replica
+from gossipbook.replica.stored import StoredState
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """What a peer begins with. The fields are arguments of ``GossipProtocol``."""
+
+    keypair: Keypair
+    replica: Replica
+    config: GossipConfig
+    random: SeededRandom
+    bootstrap: Iterable[interface.Address]
+    stored: StoredState
+    start: Start
+    pens: Pens
+    transport: TransportTraits
+    choose_targets: ChooseTargets | None
+
+    def context(self, codec: Codec) -> Context:
+        return Context(
+            own_id=self.keypair.peer_id,
+            replica=self.replica,
+            config=self.config,
+            outbox=Outbox(codec.encode),
+            random=self.random,
+        )
+
+
+class Components:
+    """The subsystems of one peer's market."""
+
+    def __init__(
+        self, setup: Setup, context: Context, policy: Policy, targets_class: type[Targets]
+    ) -> None:
+        own_id, replica, stored = context.own_id, context.replica, setup.stored
+        self.context = context
+        self.gossip = gossip = Gossip(
+            context,
+            bootstrap=setup.bootstrap,
+            transport=setup.transport,
+            policy=policy,
+            targets_class=targets_class,
+            choose_targets=setup.choose_targets,
+        )
+        gossip.write_queue.clock.record(stored.clock_high_water)
+        gossip.peering.exchange.stored.restore(addresses_in(stored.peers))
+
+        has_addresses = len(gossip.peering.address_book) > 0
+        findings = examine(setup.start, own_id, stored, replica, has_addresses=has_addresses)
+        self.signing = Signing(context, gossip, findings, keypair=setup.keypair, pens=setup.pens)
+
+        self.catch_up = CatchUp(context, gossip, self.signing.own)
+        self.signing.redial_wait.end_callbacks.append(self.catch_up.schedule_check)
+
+    @classmethod
+    def of_equal_peers(cls, setup: Setup) -> "Components":
+        context = setup.context(MARKET_CODEC)
+        return cls(setup, context, Policy(context), Targets)

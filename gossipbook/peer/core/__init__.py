@@ -1,0 +1,9 @@
+"""The part of a peer that does no I/O, and that real, simulated and stored peers share.
+
+Modules, in reading order::
+
+    the protocol's state machine  machine.py
+    the read API                  view.py, final_view.py, needs_witnesses.py
+    the values that it returns    receipts.py, status.py, json_values.py
+    the keys of test peers        stand_ins.py
+"""

@@ -1,0 +1,50 @@
+"""What a member is told whose folder cannot vouch for its store, so that its peer must recover."""
+
+from gossipbook.gossip.signing.first_state import FirstState, FolderState
+from gossipbook.peer.final import inspection as final_inspection
+from gossipbook.peer.folder.resuming import Member
+from gossipbook.peer.peer import Peer
+
+LOST = "{store} is lost or old, so this peer signs once members have restored its log and seals"
+COPIED = "{folder} was copied or changed, so this peer signs once members have confirmed its log"
+NO_WATERMARK = "{folder} has no watermark, so this peer signs once members have confirmed its log"
+AFTER_TAKEOVER = "that is normal, once, if you took over with an earlier release"
+
+ALL_MEMBERS = "a sole witness awaits each member once, and 20 s: have them resume their folders"
+IF_GONE = "if one is gone for good, start once with --accept-loss: what only it holds is lost"
+IF_UNSENT = "do the same if all have linked and it still waits: its last writes reached nobody"
+IF_UNUSED = "if nobody ever joined, or every store is lost, move {folder} away, and start again"
+IF_LATEST = "if this is surely the latest copy, start once with --alone, which skips the wait"
+ONE_COPY = "never start another copy of {folder} again: that would fork your log"
+
+
+def recovery_advice(peer: Peer, member: Member) -> list[str]:
+    """Return the lines that explain why a peer that has just opened must recover; none if it need
+    not.
+    """
+    is_guest = member.evidence.is_guest and not final_inspection.is_sole_witness(peer)
+    if is_guest or peer.running.first_state is not FirstState.RECOVER:
+        return []
+    advise = _after_loss if peer.running.is_store_lost else _after_copy
+    lines = advise(member)
+    folder = member.folder
+    paths = {"folder": folder.path, "store": folder.store, "watermark": folder.watermark}
+    first, *others = (line.format(**paths) for line in lines)
+    return [f"recover  {first}", *(f"         {line}" for line in others)]
+
+
+def _after_loss(member: Member) -> list[str]:
+    """A lost store does not show the member's present role, so the advice suits each."""
+    lines = [LOST, ALL_MEMBERS, IF_GONE]
+    if member.evidence.log_length or member.evidence.seal_number:
+        lines.append(IF_UNSENT)
+    if member.is_founder:
+        lines.append(IF_UNUSED)
+    return lines
+
+
+def _after_copy(member: Member) -> list[str]:
+    lines = [COPIED]
+    if member.evidence.state is FolderState.UNMARKED:
+        lines = [NO_WATERMARK] if member.is_founder else [NO_WATERMARK, AFTER_TAKEOVER]
+    return [*lines, ALL_MEMBERS, IF_GONE, IF_LATEST, ONE_COPY]
