@@ -16,10 +16,10 @@ from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.events import (
     FinalityResumed,
     FinalityStalled,
-    StallCause,
     WitnessStatus,
     can_recover,
 )
+from gossipbook.gossip.interface import StallCause
 from gossipbook.identity import PeerId
 
 SLOW_US = 1_000_000

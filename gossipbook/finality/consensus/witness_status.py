@@ -19,13 +19,9 @@ from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.genesis import time_at
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.events import (
-    Absence,
-    FinalityStalled,
-    WitnessProblem,
-    WitnessStatus,
-)
+from gossipbook.gossip.framework.events import FinalityStalled, WitnessStatus
 from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.gossip.interface import Absence, WitnessProblem
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.pings import Pings

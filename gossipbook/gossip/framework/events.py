@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, TypeAlias
 
 from gossipbook.genesis import HALTED, Genesis, Market
+from gossipbook.gossip.interface import Absence, StallCause, WitnessProblem
 from gossipbook.identity import PeerId, short
 from gossipbook.log.fork import ForkProof
 from gossipbook.log.ids import count_before, numbered
@@ -256,19 +256,6 @@ class DialRefused(_DescribedEvent):
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         return f"no link: {self.reason} ({self.address})"
 
-
-WitnessProblem: TypeAlias = Literal[
-    "away", "lost votes", "disk", "clock", "unconfirmed", "last word", "new store", "unknown"
-]
-"""The reason why a witness does not vote."""
-
-Absence: TypeAlias = Literal["offline", "unreachable", "indirect", "unknown"]
-"""Whether a witness that is not linked to this peer is online, as far as this peer can tell."""
-
-StallCause: TypeAlias = Literal[
-    "no links", "behind", "faults", "offline", "unreachable", "slow", "unknown"
-]
-"""The reason why finality has stalled."""
 
 _PROBLEMS: dict[WitnessProblem, str] = {
     "lost votes": "has lost the record of its votes: its store is empty or an old copy",

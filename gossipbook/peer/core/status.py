@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Literal
 
 from gossipbook.gossip.framework.interface import Address, shown
-from gossipbook.gossip.framework.outbox import GossipStatistics
+from gossipbook.gossip.outbox import GossipStatistics
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.histogram import Distribution
 from gossipbook.identity import PeerId, short

@@ -22,7 +22,7 @@ from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
-from gossipbook.gossip.framework.events import StallCause
+from gossipbook.gossip.interface import StallCause
 from gossipbook.peer import notices
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import stall_fields

@@ -19,7 +19,7 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook import market_data
-from gossipbook.gossip.framework.outbox import GossipStatistics
+from gossipbook.gossip.outbox import GossipStatistics
 from gossipbook.histogram import Distribution
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.membership import Proposal
