@@ -26,7 +26,7 @@ from gossipbook.finality.approvals.renewals import Renewals
 from gossipbook.finality.approvals.roster_repeater import RosterRepeater
 from gossipbook.finality.consensus.absence import Absence
 from gossipbook.finality.consensus.activation import Activation
-from gossipbook.finality.consensus.chain_splits import ChainSplits
+from gossipbook.finality.consensus.chain_splits import ChainSplits, StrandedLog
 from gossipbook.finality.consensus.eligibility import Eligibility
 from gossipbook.finality.consensus.engine import ConsensusEngine
 from gossipbook.finality.consensus.messages import GetSeals, Seals, Votes
@@ -40,13 +40,10 @@ from gossipbook.finality.overlay.targets import WitnessTargets
 from gossipbook.finality.overlay.tunnels import Seeking, TunnelCall, Tunnels
 from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.finality.signing.backpressure import Pressure, SealBackpressure
-from gossipbook.finality.signing.fair_share import FloodWatch
+from gossipbook.finality.signing.fair_share import FloodWatch, Throttle
 from gossipbook.finality.signing.pruned_orders import PrunedCalls
-from gossipbook.finality.signing.recovery_wait import RecoveryWait
-from gossipbook.finality.signing.recovery_watch import RecoveryWatch
+from gossipbook.finality.signing.recovery_wait import RecoveryWait, RecoveryWatch
 from gossipbook.finality.signing.roll_call import RollCall
-from gossipbook.finality.signing.stranded_log import StrandedLog
-from gossipbook.finality.signing.throttle import Throttle
 from gossipbook.finality.signing.vote_record import VoteRecord
 from gossipbook.finality.sole_witness import SoleWitness
 from gossipbook.finality.sync.backfill import Backfill

@@ -80,7 +80,7 @@ class HeadPacing(Component):
 
     def allow_comparison(self, link: Link) -> bool:
         """Admit a periodic comparison. One passes after each checkpoint in any case: a link that
-        retains history for us follows the seal number in it (``finality/sync/retention.py``).
+        retains history for us follows the seal number in it (``finality/sync/pruning.py``).
         """
         traffic = self._traffic[link]
         if traffic.compared_checkpoint == self._latest_checkpoint:

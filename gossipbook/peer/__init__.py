@@ -11,7 +11,7 @@ Modules, in reading order::
     what the calls wait for     conditions.py
     saying why they wait        wait_notices.py
     saying why books differ     difference_notices.py, clock_faults.py
-    notifying the program       subscriptions.py, update_feeds.py, event_log.py, notices.py,
+    notifying the program       subscriptions.py, event_log.py, notices.py,
                                 packed_histories.py
     for cli and services        inspection.py
     keys and their stores       keys.py, shared_memory_pens.py

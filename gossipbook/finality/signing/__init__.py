@@ -4,8 +4,7 @@ A key has only one log here, so a store that lacks some of it could fork the key
 
 Modules, in reading order::
 
-    a lost or restored store  vote_record.py, recovery_wait.py, recovery_watch.py, roll_call.py
-    after a chain split       stranded_log.py
+    a lost or restored store  vote_record.py, recovery_wait.py, roll_call.py
     retries after pruning     pruned_orders.py
-    overload                  backpressure.py, fair_share.py, throttle.py
+    overload                  backpressure.py, fair_share.py
 """

@@ -22,7 +22,7 @@ signed depends on how far the backlog exceeds the window (``Pressure``)::
 
 An author is overdrawn once the orders that cancels have taken along exceed a second reserve.
 
-A throttled author's excess over its rate (``throttle.py``) counts in the same way. Approvals are
+A throttled author's excess over its rate (``fair_share.py``) counts in the same way. Approvals are
 always signed.
 
 Trading must remain possible without finality. So backpressure is lifted while the peer is
@@ -35,7 +35,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from gossipbook.book.payload import Cancellation, Instruction
-from gossipbook.finality.signing.throttle import Throttle
+from gossipbook.finality.signing.fair_share import Throttle
 from gossipbook.gossip.framework.component import Component, Context
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.status_flags import StatusFlag

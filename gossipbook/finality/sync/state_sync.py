@@ -14,7 +14,7 @@ witnesses that must sign the next::
        | <-- Chunk -------------------------------------- |   verified against its hash
 
 The network keeps producing checkpoints meanwhile. The server retains the one being fetched
-(``retention``), and we switch to a later one only if the download, or the replay of the history
+(``pruning``), and we switch to a later one only if the download, or the replay of the history
 after it, has stalled. A peer could also offer a checkpoint that all others have pruned, and send it
 just fast enough never to stall. So a checkpoint that most links never held gets only a few seconds.
 

@@ -9,5 +9,5 @@ Modules, in reading order::
     inputs and outputs    interface.py, events.py, timers.py, outbox.py
     a component           component.py, config.py
     distrusting peers     decoding.py, claims.py
-    batching shared work  write_queue.py, stored_clock.py, apply_scheduler.py
+    batching shared work  write_queue.py, apply_scheduler.py
 """

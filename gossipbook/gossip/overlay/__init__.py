@@ -10,7 +10,7 @@ policy prefers some. Only a network with witnesses has such a policy.
 Modules, in reading order::
 
     making links          peering.py, policy.py, access.py
-    dialling              dialling.py, search.py, dial_problems.py
+    dialling              dialling.py, search.py
     the state of a link   link.py, remote_log.py, flow_control.py, published.py
     liveness              liveness.py, allowance.py, pings.py, status_flags.py, idling.py
     time                  clock_sync.py

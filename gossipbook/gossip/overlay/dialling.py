@@ -8,10 +8,22 @@ for more dials at once.
 Among many dead addresses, a random choice rarely finds a live one. So a peer also
 *probes* each absent regular (``address_book.py``) once in the longest backoff, besides its other
 dials. And if it has few links or few dials to spend, it tries the most promising addresses first.
+
+``dial_problems`` tells a user why known peers are not linked.
 """
 
+from collections.abc import Collection
+
 from gossipbook.gossip.framework.component import Component, Context
-from gossipbook.gossip.framework.interface import Address, Dial, DialFailed, LinkUp
+from gossipbook.gossip.framework.interface import (
+    Address,
+    Dial,
+    DialFailed,
+    FailureCause,
+    LinkUp,
+    shown,
+)
+from gossipbook.gossip.overlay.address_book import AddressBook
 from gossipbook.gossip.overlay.known_peer import KnownPeer
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peer_exchange import Peers
@@ -215,3 +227,34 @@ class Dialling(Component):
         outbound_count = sum(link.dialled for link in links)
         wanted_count = self._peering.outbound_target(inbound_count=len(links) - outbound_count)
         return wanted_count - outbound_count - len(dials_us)
+
+
+_ADDRESS_PLACEHOLDER = "\0"  # lets problems that differ only in their address be grouped
+
+
+def dial_problems(
+    book: AddressBook, linked: Collection[PeerId], count: int, *, cause: FailureCause | None = None
+) -> list[str]:
+    """Return messages that explain why known peers are not ``linked``, bootstrap addresses
+    first.
+
+    There is one message for each distinct reason. Together, the messages list up to ``count``
+    addresses. A last message gives the number of remaining addresses. With ``cause``, return
+    only those of the messages that have this cause.
+    """
+    known = sorted(book, key=lambda known: not known.bootstrap)
+    unlinked = [peer for peer in known if peer.peer_id not in linked]
+    by_problem: dict[str, list[str]] = {}
+    for peer in unlinked[:count]:
+        if cause is not None and peer.cause is not cause:
+            continue
+        where = shown(peer.address)
+        problem = peer.problem or f"no answer yet from {where}"
+        by_problem.setdefault(problem.replace(where, _ADDRESS_PLACEHOLDER), []).append(where)
+    problems = [
+        text.replace(_ADDRESS_PLACEHOLDER, ", ".join(addresses))
+        for text, addresses in by_problem.items()
+    ]
+    if cause is None and len(unlinked) > count:
+        problems.append(f"{len(unlinked) - count} more addresses are unreachable")
+    return problems

@@ -53,7 +53,7 @@ from gossipbook.gossip.framework.claims import CLAIM_PAUSE_US, ClaimTimer
 from gossipbook.gossip.framework.component import Component, Context
 from gossipbook.gossip.framework.decoding import read_bytes, read_int, require
 from gossipbook.gossip.framework.interface import FailureCause, shown
-from gossipbook.gossip.overlay.dial_problems import dial_problems
+from gossipbook.gossip.overlay.dialling import dial_problems
 from gossipbook.gossip.overlay.flow_control import round_trip_us, slowest_round_trip_us
 from gossipbook.gossip.overlay.link import Link, PerLink
 from gossipbook.gossip.overlay.peering import KeyInUse

@@ -16,9 +16,8 @@ import logging
 from collections.abc import Callable
 from dataclasses import asdict
 
-from gossipbook.finality.signing.fair_share import FloodWatch
+from gossipbook.finality.signing.fair_share import THROTTLED, FloodWatch
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
-from gossipbook.finality.signing.throttle import THROTTLED
 from gossipbook.gossip.framework.events import (
     ApprovalRequested,
     FellBehind,

@@ -17,7 +17,7 @@ from gossipbook.errors import (
 )
 from gossipbook.finality.plans import encode_approval
 from gossipbook.finality.signing.backpressure import Pressure
-from gossipbook.finality.signing.throttle import THROTTLED
+from gossipbook.finality.signing.fair_share import THROTTLED
 from gossipbook.gossip.framework import interface
 from gossipbook.identity import PeerId
 from gossipbook.ledger.order_fills import SEARCH_LIMIT_S, FillSearch

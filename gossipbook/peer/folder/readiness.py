@@ -8,7 +8,7 @@ from gossipbook.errors import IdentityForked, Unreachable, UsageError
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.gossip.framework.interface import FailureCause
-from gossipbook.gossip.overlay.dial_problems import dial_problems
+from gossipbook.gossip.overlay.dialling import dial_problems
 from gossipbook.gossip.signing.first_state import has_patient_market
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection

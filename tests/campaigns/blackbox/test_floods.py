@@ -13,8 +13,7 @@ from campaigns.blackbox.history import Violation
 from support.repetition import soak_except
 
 from gossipbook.finality.signing.backpressure import SealBackpressure
-from gossipbook.finality.signing.fair_share import FloodWatch
-from gossipbook.finality.signing.throttle import Throttle
+from gossipbook.finality.signing.fair_share import FloodWatch, Throttle
 
 pytestmark = pytest.mark.long
 

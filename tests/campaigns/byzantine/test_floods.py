@@ -11,7 +11,7 @@ from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import PROTOCOL
 from support.repetition import soak_except
 
-from gossipbook.finality.signing import fair_share, throttle
+from gossipbook.finality.signing import fair_share
 
 FLOODED = World(heavy_author=TRADER, checkpoint_every=CHECKPOINT_EVERY_IN_FLOOD)
 NO_PONGS = Rule("Pong", "withhold", since="change")
@@ -61,7 +61,7 @@ def test_run_fails_if_the_flag_of_a_guest_is_heeded(monkeypatch):
 @pytest.mark.long
 def test_run_fails_without_a_least_rate(monkeypatch):
     monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", 1)
-    monkeypatch.setattr(throttle, "MIN_BYTES_PER_S", 1)
+    monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", 1)
     with pytest.raises(Violation, match=r"^rate: .* bytes"):
         play(with_guests(NO_PONGS)).check()
 

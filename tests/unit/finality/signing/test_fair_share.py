@@ -12,8 +12,8 @@ from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.finality.signing import fair_share, throttle
-from gossipbook.finality.signing.throttle import REGAIN_US, THROTTLED, Throttle
+from gossipbook.finality.signing import fair_share
+from gossipbook.finality.signing.fair_share import REGAIN_US, THROTTLED, Throttle
 from gossipbook.gossip.fetching import GetEntries
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.outbox import Outbox
@@ -31,7 +31,7 @@ GUEST_BYTES_PER_S = 4_000
 def low_floor(monkeypatch):
     """Scale the rule down, so that a flood takes few orders."""
     monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", FLOOR)
-    monkeypatch.setattr(throttle, "MIN_BYTES_PER_S", FLOOR)
+    monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", FLOOR)
 
 
 class Flood(Club):

@@ -24,7 +24,7 @@ from gossipbook.finality.sync import totals_download
 from gossipbook.gossip.overlay.pings import Pong
 from gossipbook.log.seal import UpgradeSeal
 from gossipbook.market_data import Aggregate, Candles, Position, Positions
-from gossipbook.peer.update_feeds import final_part
+from gossipbook.peer.subscriptions import final_part
 from gossipbook.replica.trade_sums import TradeTotals
 
 GENESIS = with_witness_terms(

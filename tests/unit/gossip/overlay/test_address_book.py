@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Address, FailureCause
 from gossipbook.gossip.overlay.address_book import AddressBook
-from gossipbook.gossip.overlay.dial_problems import dial_problems
+from gossipbook.gossip.overlay.dialling import dial_problems
 from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 

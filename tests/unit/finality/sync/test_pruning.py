@@ -1,6 +1,6 @@
 """Checkpoint pins: how long a syncing peer can postpone pruning."""
 
-from gossipbook.finality.sync.retention import PIN_US, Pins
+from gossipbook.finality.sync.pruning import PIN_US, Pins
 
 ANN, BEN = b"a" * 32, b"b" * 32
 CHECKPOINTS = [10, 20, 30, 40]
