@@ -407,11 +407,7 @@ class Finality:
         )
         self.state_sync = StateSync(
             context,
-            write_queue=gossip.write_queue,
-            apply_scheduler=gossip.apply_scheduler,
-            peering=gossip.peering,
-            pings=gossip.pings,
-            fetching=gossip.fetching,
+            gossip,
             checkpoints=self.checkpoints,
             pruning=self.pruning,
             trusted=trusted,
@@ -466,16 +462,13 @@ class Finality:
         splits = ChainSplits(context, peering=peering)
         eligibility = Eligibility(
             context,
+            gossip,
+            signing,
             record=self.vote_record,
-            peering=peering,
-            guard=signing.own.guard,
-            head_check=signing.head_check,
             totals_download=self.totals_download,
             state_sync=self.state_sync,
             recovery=recovery,
             splits=splits,
-            first_state=findings.first_state,
-            recorded_seal=findings.start.bounds.seal_number,
         )
         has_run = bool(findings.stored.peers) or self._has_seal
         absence = Absence(
@@ -488,15 +481,10 @@ class Finality:
         )
         self.consensus: ConsensusEngine = ConsensusEngine(
             context,
-            write_queue=gossip.write_queue,
-            apply_scheduler=gossip.apply_scheduler,
-            peering=peering,
+            gossip,
             access=self._access,
-            pings=gossip.pings,
             keypair=signing.keypair,
             eligibility=eligibility,
-            fetching=gossip.fetching,
-            push=gossip.push,
             state_sync=self.state_sync,
             activation=self.activation,
             totals_download=self.totals_download,
@@ -599,11 +587,10 @@ class Finality:
         )
         return Autopilot(
             self._context,
-            peering=self._gossip.peering,
+            self._gossip,
             own=self._signing.own,
             approvals=self.own_approvals,
             proposals=self.approval_requests,
-            apply_scheduler=self._gossip.apply_scheduler,
             freshness=self.freshness,
             blocks=self.exchange,
             fitness=fitness,

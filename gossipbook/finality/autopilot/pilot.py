@@ -36,12 +36,11 @@ from gossipbook.finality.autopilot.requests import Requests
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.sync.block_exchange import BlockExchange
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Inform, Submit
 from gossipbook.gossip.freshness import Freshness
 from gossipbook.gossip.overlay.flow_control import slowest_round_trip_us
-from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.identity import PeerId, short
@@ -91,29 +90,30 @@ class Autopilot(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
         *,
-        peering: Peering,
         own: OwnLog,
         approvals: OwnApprovals,
         proposals: ApprovalRequests,
-        apply_scheduler: ApplyScheduler,
         freshness: Freshness,
         blocks: BlockExchange,
         fitness: Fitness,
         ranking: Ranking,
     ) -> None:
         super().__init__(context)
-        self._peering = peering
+        self._peering = gossip.peering
         self._own = own
         self._approvals = approvals
         self._proposals = proposals
-        self.requests = Requests(context, approvals=approvals, apply_scheduler=apply_scheduler)
-        self.intents = Intents(context, approvals=approvals, apply_scheduler=apply_scheduler)
+        self.requests = Requests(
+            context, approvals=approvals, apply_scheduler=gossip.apply_scheduler
+        )
+        self.intents = Intents(context, approvals=approvals, apply_scheduler=gossip.apply_scheduler)
         self._freshness = freshness
         self._blocks = blocks
         self._fitness = fitness
         self.ranking = ranking
-        self._presence = Presence(context, peering=peering, ranking=ranking)
+        self._presence = Presence(context, peering=gossip.peering, ranking=ranking)
         self._is_volunteer = False
         self._stopped_us: int | None = None
         self._reviewed: object = None  # the position at which no review is due
@@ -121,10 +121,10 @@ class Autopilot(FinalityComponent):
         self._witnesses_us = 0  # since when these have been the witnesses
         self._reasons: dict[MemberChange, str] = {}  # of our pending proposals
         self._outbox.add_timer("autopilot", self._request_review)
-        peering.link_lost_callbacks.append(lambda _: self._request_review())
-        peering.pings.liveness.stale_callbacks.append(self._request_review)
-        peering.pings.ping_round_callbacks.append(self.follow_volunteers)
-        peering.pings.ping_round_callbacks.append(fitness.warn_of_clock)
+        gossip.peering.link_lost_callbacks.append(lambda _: self._request_review())
+        gossip.peering.pings.liveness.stale_callbacks.append(self._request_review)
+        gossip.peering.pings.ping_round_callbacks.append(self.follow_volunteers)
+        gossip.peering.pings.ping_round_callbacks.append(fitness.warn_of_clock)
 
     def start(self) -> None:
         """Record that this process has begun to run."""

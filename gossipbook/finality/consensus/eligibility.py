@@ -19,14 +19,14 @@ from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.finality.signing.vote_record import VoteRecord
 from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.finality.sync.totals_download import TotalsDownload
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.claims import ClaimPauses
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.events import FellBehind
 from gossipbook.gossip.overlay.link import Link
-from gossipbook.gossip.overlay.peering import Peering
+from gossipbook.gossip.signing.components import Signing
 from gossipbook.gossip.signing.first_state import FirstState
-from gossipbook.gossip.signing.guard import OTHER_COPY, KeyState, SigningGuard
-from gossipbook.gossip.signing.head_check import HeadCheck
+from gossipbook.gossip.signing.guard import OTHER_COPY, KeyState
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED
@@ -117,29 +117,26 @@ class Eligibility(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
+        signing: Signing,
         *,
         record: VoteRecord,
-        peering: Peering,
-        guard: SigningGuard,
-        head_check: HeadCheck,
         totals_download: TotalsDownload,
         state_sync: StateSync,
         recovery: VoteRecovery,
         splits: ChainSplits,
-        first_state: FirstState,
-        recorded_seal: int,
     ) -> None:
         super().__init__(context)
         self.record = record
-        self._peering = peering
-        self._guard = guard
-        self._head_check = head_check
+        self._peering = gossip.peering
+        self._guard = signing.own.guard
+        self._head_check = signing.head_check
         self._totals_download = totals_download
         self._state_sync = state_sync
         self._recovery = recovery
         self._splits = splits
-        self._first_state = first_state
-        self._recorded_seal = recorded_seal
+        self._first_state = signing.findings.first_state
+        self._recorded_seal = signing.findings.start.bounds.seal_number
         self._began_us = NEVER
         self._has_sealed = False  # alone, in this process
         self._was_seal_awaited = False

@@ -52,16 +52,13 @@ from gossipbook.finality.replica.closes import is_all_patient
 from gossipbook.finality.replica.seal_builder import SealBuilder
 from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.finality.sync.totals_download import TotalsDownload
-from gossipbook.gossip.fetching import Fetching, ranges_backwards
-from gossipbook.gossip.framework.apply_scheduler import LONGEST_HOLD_US, ApplyScheduler
+from gossipbook.gossip.components import Gossip
+from gossipbook.gossip.fetching import ranges_backwards
+from gossipbook.gossip.framework.apply_scheduler import LONGEST_HOLD_US
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.events import Finality, MembersChanged, is_host_away
-from gossipbook.gossip.framework.write_queue import WriteQueue
 from gossipbook.gossip.overlay.flow_control import is_lost
 from gossipbook.gossip.overlay.link import Link, PerLink
-from gossipbook.gossip.overlay.peering import Peering
-from gossipbook.gossip.overlay.pings import Pings
-from gossipbook.gossip.push import PushGossip
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import MAX_RUN_ENTRIES, Entry
 from gossipbook.log.ids import LogId
@@ -101,16 +98,11 @@ class ConsensusEngine(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
         *,
-        write_queue: WriteQueue,
-        apply_scheduler: ApplyScheduler,
-        peering: Peering,
-        pings: Pings,
         access: WitnessAccess,
         keypair: Keypair,
         eligibility: Eligibility,
-        fetching: Fetching,
-        push: PushGossip,
         state_sync: StateSync,
         activation: Activation,
         totals_download: TotalsDownload,
@@ -121,15 +113,15 @@ class ConsensusEngine(FinalityComponent):
         splits: ChainSplits,
     ) -> None:
         super().__init__(context)
-        self._write_queue = write_queue
-        self._apply_scheduler = apply_scheduler
-        self._peering = peering
-        self._pings = pings
+        self._write_queue = gossip.write_queue
+        self._apply_scheduler = gossip.apply_scheduler
+        self._peering = gossip.peering
+        self._pings = gossip.pings
         self._access = access
         self._keypair = keypair
         self.eligibility = eligibility
-        self._fetching = fetching
-        self._push = push
+        self._fetching = gossip.fetching
+        self._push = gossip.push
         self._state_sync = state_sync
         self._activation = activation
         self._totals_download = totals_download
@@ -151,9 +143,7 @@ class ConsensusEngine(FinalityComponent):
         self._tunnels = tunnels
         self.witness_monitor = WitnessMonitor(
             context,
-            write_queue=write_queue,
-            peering=peering,
-            pings=pings,
+            gossip,
             eligibility=eligibility,
             voting=self.voting,
             tunnels=tunnels,
@@ -165,12 +155,11 @@ class ConsensusEngine(FinalityComponent):
             timeout_us=lambda: self.timeouts.stalled_us,
             diagnose=self.witness_monitor.diagnose,
             is_excused=self._is_wait_expected,
-            doubts_witness=lambda: any(link.is_stale for link in peering.witness_links()),
+            doubts_witness=lambda: any(link.is_stale for link in gossip.peering.witness_links()),
         )
         self._exchange = SealExchange(
             context,
-            peering=peering,
-            pings=pings,
+            gossip,
             state_sync=state_sync,
             splits=splits,
             voting=self.voting,
@@ -178,7 +167,9 @@ class ConsensusEngine(FinalityComponent):
             commit_decided=self._commit_decided,
         )
         self.is_duplicate = self._exchange.is_duplicate
-        self._seal_push = SealPush(context, peering=peering, pings=pings, exchange=self._exchange)
+        self._seal_push = SealPush(
+            context, peering=gossip.peering, pings=gossip.pings, exchange=self._exchange
+        )
         eligibility.change_callbacks.append(self._note_input)
         self._outbox.add_timer("seal", self._advance)
         self._outbox.add_timer("seal expiry", self._advance)

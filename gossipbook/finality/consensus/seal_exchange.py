@@ -20,6 +20,7 @@ from gossipbook.finality.consensus.messages import SEALS_AT_ONCE, GetSeals, Seal
 from gossipbook.finality.consensus.stalls import StallMonitor
 from gossipbook.finality.consensus.voting import VotingState
 from gossipbook.finality.sync.state_sync import StateSync
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.decoding import in_message
 from gossipbook.gossip.framework.interface import LinkId
@@ -35,7 +36,6 @@ from gossipbook.gossip.overlay.flow_control import (
 )
 from gossipbook.gossip.overlay.link import Link, PerLink
 from gossipbook.gossip.overlay.peering import Peering
-from gossipbook.gossip.overlay.pings import Pings
 from gossipbook.log.seal import FINAL, SKIP, FinalSeal, Seal, pack_votes, unpack_votes
 
 MAX_AHEAD = 256
@@ -58,9 +58,8 @@ class SealExchange(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
         *,
-        peering: Peering,
-        pings: Pings,
         state_sync: StateSync,
         splits: ChainSplits,
         voting: VotingState,
@@ -68,14 +67,14 @@ class SealExchange(FinalityComponent):
         commit_decided: Callable[[], object],
     ) -> None:
         super().__init__(context)
-        self._peering = peering
-        self._pings = pings
+        self._peering = gossip.peering
+        self._pings = gossip.pings
         self._state_sync = state_sync
         self._splits = splits
         self._voting = voting
         self._stalls = stalls
         self._commit_decided = commit_decided
-        self._backlog = _Backlog(context, peering=peering)
+        self._backlog = _Backlog(context, peering=gossip.peering)
         self._last_encoded: FinalSeal | None = None
         self._encoding = b"", b""
         self._link_to_ask: Link | None = None  # a link that has a seal or vote that we lack

@@ -18,13 +18,11 @@ from gossipbook.finality.overlay.tunnels import Tunnels
 from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.genesis import time_at
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.events import FinalityStalled, WitnessStatus
-from gossipbook.gossip.framework.write_queue import WriteQueue
 from gossipbook.gossip.interface import Absence, WitnessProblem
 from gossipbook.gossip.overlay.link import Link
-from gossipbook.gossip.overlay.peering import Peering
-from gossipbook.gossip.overlay.pings import Pings
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import MAX_CORRECTION_US
@@ -82,10 +80,8 @@ class WitnessMonitor(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
         *,
-        write_queue: WriteQueue,
-        peering: Peering,
-        pings: Pings,
         eligibility: Eligibility,
         voting: VotingState,
         tunnels: Tunnels,
@@ -93,9 +89,9 @@ class WitnessMonitor(FinalityComponent):
         state_sync: StateSync,
     ) -> None:
         super().__init__(context)
-        self._write_queue = write_queue
-        self._peering = peering
-        self._pings = pings
+        self._write_queue = gossip.write_queue
+        self._peering = gossip.peering
+        self._pings = gossip.pings
         self._eligibility = eligibility
         self._voting = voting
         self._tunnels = tunnels
@@ -107,8 +103,8 @@ class WitnessMonitor(FinalityComponent):
         self._reported: dict[PeerId, tuple[WitnessProblem, int]] = {}  # with their expiry
         self._votes_from: dict[PeerId, int] = {}  # of witnesses that lost their votes
         self._lead_ms: dict[PeerId, int] = {}  # of each one's latest proposal for the next seal
-        peering.link_lost_callbacks.append(self._note_lost)
-        pings.ping_round_callbacks.append(self._report_own_problem)
+        gossip.peering.link_lost_callbacks.append(self._note_lost)
+        gossip.pings.ping_round_callbacks.append(self._report_own_problem)
 
     @property
     def _witnesses(self) -> tuple[PeerId, ...]:

@@ -33,16 +33,12 @@ from gossipbook.finality.sync.checkpoints import CheckpointId, Checkpoints
 from gossipbook.finality.sync.chunk_download import ChunkDownload
 from gossipbook.finality.sync.missing_handovers import MissingHandovers
 from gossipbook.finality.sync.pruning import Pruning
-from gossipbook.gossip.fetching import Fetching
-from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.decoding import read_bytes, read_int, require
 from gossipbook.gossip.framework.events import SyncProgress
-from gossipbook.gossip.framework.write_queue import WriteQueue
 from gossipbook.gossip.overlay.flow_control import timeout_us
 from gossipbook.gossip.overlay.link import Link, PerLink
-from gossipbook.gossip.overlay.peering import Peering
-from gossipbook.gossip.overlay.pings import Pings
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import (
     CHUNK_BYTES,
@@ -158,21 +154,17 @@ class StateSync(FinalityComponent):
     def __init__(
         self,
         context: Context,
+        gossip: Gossip,
         *,
-        write_queue: WriteQueue,
-        apply_scheduler: ApplyScheduler,
-        peering: Peering,
-        pings: Pings,
-        fetching: Fetching,
         checkpoints: Checkpoints,
         pruning: Pruning,
         trusted: tuple[int, bytes] | None,
     ) -> None:
         super().__init__(context)
-        self._write_queue = write_queue
-        self._apply_scheduler = apply_scheduler
-        self._peering = peering
-        self._fetching = fetching
+        self._write_queue = gossip.write_queue
+        self._apply_scheduler = gossip.apply_scheduler
+        self._peering = gossip.peering
+        self._fetching = gossip.fetching
         self._checkpoints = checkpoints
         self._pruning = pruning
         self.trusted = None if trusted is None else CheckpointId(*trusted)
@@ -188,11 +180,13 @@ class StateSync(FinalityComponent):
         queue reach the store no later than the checkpoint.
         """
         self._outbox.add_timer("chunks", self._request_chunks)
-        pings.ping_callbacks.append(self._retry)
+        gossip.pings.ping_callbacks.append(self._retry)
         self._asked_us = PerLink[int | None](lambda _: None)
         self._deferred = PerLink[GetHandovers | None](lambda _: None)
-        self.missing_handovers = MissingHandovers(context, peering=peering, checkpoints=checkpoints)
-        self.history_begins = fetching.history_begins
+        self.missing_handovers = MissingHandovers(
+            context, peering=gossip.peering, checkpoints=checkpoints
+        )
+        self.history_begins = gossip.fetching.history_begins
         self.is_trust_unchecked = trusted is not None and not checkpoints.compare_trusted(*trusted)
         """Whether the store has skipped the trusted checkpoint, so that they cannot be compared."""
         self._clear_trusted_if_reached()
