@@ -71,7 +71,7 @@ class UnknownMarket(UsageError):
 class NotAMember(UsageError):
     """This key is not a member: it has not been admitted, or it was removed or replaced.
 
-    If ``place`` or ``Peer.wait_until_final`` raises this, a signed order may have become final
+    If ``Peer.place`` or ``Peer.wait_until_final`` raises this, a signed order may have become final
     before the removal. The message then says that its outcome is unknown.
     """
 

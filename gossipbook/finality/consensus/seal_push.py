@@ -115,7 +115,7 @@ class SealPush(FinalityComponent):
     def _announce(self) -> None:
         peering = self._peering
         is_direct = (
-            not peering.fellow_witnesses
+            not peering.policy.fellows
             and self._outbox.now_us >= self._fallback_ends_us
             and bool(peering.witness_links())
         )

@@ -9,7 +9,7 @@ in case their copy was lost.
 
 These rules come before those of ``gossip/targets.py``:
 
-- An author pushes its own entries to all linked witnesses, whatever the ``fanout``.
+- An author pushes its own entries to all linked witnesses, whatever the ``GossipConfig.fanout``.
 - A witness's entries are not forwarded within its *mesh*, the witnesses that are all linked to each
   other (``finality/overlay/mesh.py``). Only a few of those links get their head, as a *hint*.
 - A sole witness (``SoleWitness.hub``) pushes each entry, before the seal, to all links that rely on

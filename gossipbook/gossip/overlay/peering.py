@@ -222,10 +222,6 @@ class Peering(Component):
     # Finality's names for the above.
     witness_links = preferred_links
 
-    @property
-    def fellow_witnesses(self) -> tuple[PeerId, ...]:
-        return self.policy.fellows
-
     def remembered_address(self, peer_id: PeerId) -> Address | None:
         return self.exchange.stored.by_peer.get(peer_id)
 
