@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 
 
 async def kill_everywhere(directory, *invitation):
-    killing = partial(run_python, "-m", "unit.folder.killed", *invitation, cwd=directory)
+    killing = partial(run_python, "-m", "unit.peer.folder.killed", *invitation, cwd=directory)
     done = await trio.to_thread.run_sync(killing)
     assert done.returncode == 0, done.stderr
 
