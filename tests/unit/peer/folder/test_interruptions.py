@@ -107,7 +107,7 @@ async def visit_all(directory, seen):
 @pytest.mark.parametrize("stride", [40, pytest.param(1, marks=pytest.mark.soak)])
 def test_ctrl_c_at_any_line_is_a_plain_interrupt_and_leaves_folders_that_resume(tmp_path, stride):
     directories, seen = (tmp_path / str(number) for number in itertools.count()), set()
-    lines = lines_of(partial(trio.run, visit_all, next(directories), seen), "folder")
+    lines = lines_of(partial(trio.run, visit_all, next(directories), seen), "peer/folder")
     assert len(lines) > 200
     for line, directory in zip(lines[::-stride], directories, strict=False):
         program = partial(trio.run, visit_all, directory, seen)
