@@ -334,14 +334,14 @@ class Finality:
         self._signing.store_recovery.are_votes_unknown = lambda: self.vote_record.is_recovering
         own.guard.is_excluded = self.exclusion.is_excluded
         own.calls = PrunedCalls(self.replica, self._own_id)
-        own.next_reissue, own.reissued_commands = self._next_reissue, self._reissued_commands
+        if self.replica.genesis.continues is not None:
+            own.next_reissue, own.reissued_commands = self._next_reissue, self._reissued_commands
         own.backpressure = self.backpressure
         own.expected_market = lambda symbol: self.own_approvals.listings.expected(symbol, queued=())
         self._signer.entry_callbacks.append(self._on_own_entry)
 
     def _next_reissue(self) -> tuple[int, bytes] | None:
-        queue = self.replica.pruned_history.to_reissue
-        entry = queue.next(self.replica.head(self._own_id).length) if queue else None
+        entry = self.replica.pruned_history.to_reissue.next(self.replica.head(self._own_id).length)
         return None if entry is None else (entry.kind, entry.payload)
 
     def _reissued_commands(self) -> dict[int, bytes]:

@@ -257,7 +257,8 @@ class CatchUp(Component):
         """
         if self._peering.has_left:
             return
-        self._access.set_caught_up(self.freshness.is_caught_up)
+        if self._access.is_catching_up is self.freshness.is_caught_up:  # it has changed
+            self._access.set_caught_up(self.freshness.is_caught_up)
         if not self.freshness.is_caught_up:
             for link in self._peering.links.values():
                 phase = self._backlogs[link].phase

@@ -138,7 +138,7 @@ class Signer(Component):
             self._outbox.put(Warn(ALONE if is_usual else UNCHECKED, is_grave=not is_usual))
             self._begin_signing()
             return
-        if self._head_check.suspends_timeouts:
+        if self.own.queued_count and self._head_check.suspends_timeouts:
             self.own.restart_timeouts(self._outbox.now_us)
         slack_us = CONFIRM_TRIPS * slowest_round_trip_us(self._peering.links.values())
         slack_us += self._head_check.slack_us
