@@ -107,8 +107,8 @@ class Finality:
 
         self._build_overlay(setup)
         self._build_state_sync(setup.stored, trusted)
-        self._build_recovery()
-        self._build_consensus()
+        self._build_recovery(setup.stored)
+        self._build_consensus(setup.stored)
         self._build_backpressure()
         self._build_approvals()
         self._build_handovers()
@@ -417,13 +417,14 @@ class Finality:
         self.totals_download = TotalsDownload(context, peering=gossip.peering, pruning=self.pruning)
         self._past_witnesses = PastWitnesses(context, checkpoints=self.checkpoints)
 
-    def _build_recovery(self) -> None:
+    def _build_recovery(self, stored: StoredState) -> None:
         context, gossip, signing = self._context, self._gossip, self._signing
         self.vote_record = VoteRecord(context, gossip.pings, signing)
         roll_call = RollCall(
             context,
             gossip,
             signing,
+            stored=stored,
             record=self.vote_record,
             past_witnesses=self._past_witnesses.members if self._is_volunteer else None,
         )
@@ -445,7 +446,7 @@ class Finality:
             has_all_seals=lambda: self.consensus.eligibility.has_all_seals,
         )
 
-    def _build_consensus(self) -> None:
+    def _build_consensus(self, stored: StoredState) -> None:
         context, gossip, signing = self._context, self._gossip, self._signing
         findings, peering = signing.findings, gossip.peering
         self._pace = SealPace(context, peering=peering, pings=gossip.pings)
@@ -470,7 +471,7 @@ class Finality:
             recovery=recovery,
             splits=splits,
         )
-        has_run = bool(findings.stored.peers) or self._has_seal
+        has_run = bool(stored.peers) or self._has_seal
         absence = Absence(
             context,
             peering=peering,

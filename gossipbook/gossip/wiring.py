@@ -82,7 +82,9 @@ class Components:
 
         has_addresses = len(gossip.peering.address_book) > 0
         findings = examine(setup.start, own_id, stored, replica, has_addresses=has_addresses)
-        self.signing = Signing(context, gossip, findings, keypair=setup.keypair, pens=setup.pens)
+        self.signing = Signing(
+            context, gossip, findings, stored=stored, keypair=setup.keypair, pens=setup.pens
+        )
 
         self.catch_up = CatchUp(context, gossip, self.signing.own)
         self.signing.redial_wait.end_callbacks.append(self.catch_up.schedule_check)

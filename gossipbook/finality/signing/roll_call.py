@@ -41,7 +41,7 @@ from gossipbook.gossip.signing.components import Signing
 from gossipbook.identity import PeerId, short
 from gossipbook.randomness import random_subset
 from gossipbook.replica.recovery_mark import ROLL_CALL_KEY, RecoveryMark, RollCallRecord
-from gossipbook.replica.stored import NEVER
+from gossipbook.replica.stored import NEVER, StoredState
 
 AWAITS_EVERY_MEMBER = (
     "this sole witness's store was lost, restored or copied, so it signs and finalizes nothing "
@@ -69,11 +69,12 @@ class RollCall(FinalityComponent):
         gossip: Gossip,
         signing: Signing,
         *,
+        stored: StoredState,
         record: VoteRecord,
         past_witnesses: Callable[[], frozenset[PeerId]] | None,
     ) -> None:
         super().__init__(context)
-        findings, stored = signing.findings, signing.findings.stored
+        findings = signing.findings
         self._write_queue = gossip.write_queue
         self._peering = gossip.peering
         self._guard = signing.own.guard

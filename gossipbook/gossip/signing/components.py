@@ -11,13 +11,21 @@ from gossipbook.gossip.signing.redial_wait import RedialWait
 from gossipbook.gossip.signing.signer import Signer
 from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.identity import Keypair
+from gossipbook.replica.stored import StoredState
 
 
 class Signing:
     """Constructs them, for a key that begins as ``findings`` say."""
 
     def __init__(
-        self, context: Context, gossip: Gossip, findings: Findings, *, keypair: Keypair, pens: Pens
+        self,
+        context: Context,
+        gossip: Gossip,
+        findings: Findings,
+        *,
+        stored: StoredState,
+        keypair: Keypair,
+        pens: Pens,
     ) -> None:
         own_id, replica = context.own_id, context.replica
         self.keypair = keypair
@@ -39,6 +47,7 @@ class Signing:
         self.store_recovery = StoreRecovery(
             context,
             write_queue=gossip.write_queue,
+            stored=stored,
             findings=findings,
             guard=guard,
             head_check=self.head_check,

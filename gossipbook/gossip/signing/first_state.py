@@ -269,10 +269,12 @@ class EarlierRuns(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Findings:
-    """All that a start and its store show about the key. The functions below explain each field."""
+    """All that a start and its store show about the key. The functions below explain each field.
+
+    The store's content is not among them: it would keep all loaded entries alive.
+    """
 
     start: Start
-    stored: StoredState
     first_state: FirstState
     is_store_lost: bool
     is_store_restored: bool
@@ -296,7 +298,6 @@ def examine(
     recorded_length, proven_length = start.bounds.log_length, earlier_runs.mark.proven_length
     return Findings(
         start=start,
-        stored=stored,
         first_state=first_state(start, key, stored, replica, has_addresses=has_addresses),
         is_store_lost=is_lost,
         is_store_restored=is_store_restored(start, key, stored, replica),

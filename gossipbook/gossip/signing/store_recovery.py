@@ -34,7 +34,7 @@ from gossipbook.replica.recovery_mark import (
     with_seal_claim,
     without_mark,
 )
-from gossipbook.replica.stored import NEVER, Write
+from gossipbook.replica.stored import NEVER, StoredState, Write
 
 MIN_SAVE_INTERVAL_US = 100_000
 """The interval between the first writes of the time waited. It then grows to a quarter of this
@@ -50,6 +50,7 @@ class StoreRecovery(Component):
         context: Context,
         *,
         write_queue: WriteQueue,
+        stored: StoredState,
         findings: Findings,
         guard: SigningGuard,
         head_check: HeadCheck,
@@ -57,7 +58,6 @@ class StoreRecovery(Component):
     ) -> None:
         super().__init__(context)
         self._write_queue = write_queue
-        stored = findings.stored
         self.record = StoredRecord(write_queue, stored.votes_from)
         self.are_votes_unknown: Callable[[], bool] = lambda: False
         """Returns whether the key is a witness that does not know yet from which seal it votes."""
