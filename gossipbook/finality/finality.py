@@ -478,6 +478,7 @@ class Finality:
             dialling=gossip.dialling,
             fetching=gossip.fetching,
             freshness=lambda: self.freshness,
+            check_catch_up=self._catch_up.schedule_check,
             is_founding=findings.first_state.signs_at_once and not has_run,
         )
         self.consensus: ConsensusEngine = ConsensusEngine(

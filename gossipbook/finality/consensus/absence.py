@@ -87,6 +87,7 @@ class Absence(FinalityComponent):
         dialling: Dialling,
         fetching: Fetching,
         freshness: Callable[[], SealFreshness],
+        check_catch_up: Callable[[], None],
         is_founding: bool,
     ) -> None:
         super().__init__(context)
@@ -94,11 +95,13 @@ class Absence(FinalityComponent):
         self._dialling = dialling
         self._fetching = fetching
         self._freshness = freshness
+        self._check_catch_up = check_catch_up
         self._presence = Presence.PRESENT if is_founding else Presence.AWAY
         self._resumed_us = BEFORE_START_US  # the end of the latest sleep or pause
         self._returned_us = 0  # the start, or the end of the latest absence
         self._deadlines_us: dict[Link, int] = {}  # of the links that have yet to deliver
         self._is_heard = PerLink(lambda _: False)  # no longer awaited, since the latest absence
+        self._has_prompted_check = PerLink(lambda _: False)  # of the catch-up, by its delivery
         self._parted_ms = 0  # when the link of a heard member last closed
         self._patience: tuple[Genesis, bool] | None = None
         self._searched_length = 0  # of our log, for approvals
@@ -233,12 +236,20 @@ class Absence(FinalityComponent):
         for link in list(self._deadlines_us):
             if self._is_late(link):  # it is not awaited, but only a delivery can end an absence
                 is_over = self._presence is Presence.PRESENT or self._has_delivered(link)
+            elif self._freshness().has_entries(self._resumed_us):
+                is_over = self._has_delivered(link)
             else:  # a catch-up also covers the dials that are under way
-                is_current = self._freshness().has_entries(self._resumed_us)
-                is_over = is_current and self._has_delivered(link)
+                is_over = False
+                self._prompt_check(link)
             if is_over:
                 del self._deadlines_us[link]
                 self._is_heard[link] = True
+
+    def _prompt_check(self, link: Link) -> None:
+        """Let the catch-up notice a delivery. It would find an empty one only at its next poll."""
+        if not self._has_prompted_check[link] and self._has_delivered(link):
+            self._has_prompted_check[link] = True
+            self._check_catch_up()
 
     def _has_reason_to_wait(self) -> bool:
         is_awaited = not all(map(self._is_late, self._deadlines_us))

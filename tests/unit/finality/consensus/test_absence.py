@@ -86,9 +86,9 @@ def test_running_host_fetches_all_logs_of_a_new_link_before_it_seals(seed):
     assert len(agreed) > 50 and trades_at(cluster.peers[HOST], final=True) == agreed
 
 
-def resume_folder(cluster):
+def resume_folder(cluster, members=MEMBERS):
     """Restart the host as a folder does, which signs before any member has answered."""
-    cluster._start(cluster.peers[HOST], list(MEMBERS), alone=True)
+    cluster._start(cluster.peers[HOST], list(members), alone=True)
 
 
 def test_order_at_the_hosts_start_awaits_the_members_that_it_is_dialling():
@@ -121,6 +121,20 @@ def test_new_link_without_a_backlog_delays_no_seal():
         cluster.restart(DAN)
         withhold(cluster, DAN)
         assert max(seconds_to_finality(cluster, BOB) for _ in range(5)) < 0.15
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_first_member_without_a_backlog_delays_the_lone_host_only_by_its_answer(seed):
+    cluster = group(2, seed=seed, link=gb.Link(latency=(0.002, 0.002)))
+    seconds_to_finality(cluster, HOST)
+    cluster.leave(BOB)
+    go_away(cluster, "stop")
+    resume_folder(cluster, members=[BOB])
+    cluster.run_for(5)
+    seconds_to_finality(cluster, HOST)
+    cluster.restart(BOB)
+    assert max(seconds_to_finality(cluster, HOST) for _ in range(10)) < 0.1
+    assert sealed(cluster).time_ms > at(cluster.now - 0.1).timestamp() * 1_000
 
 
 @pytest.mark.parametrize("absence", ABSENCES)
