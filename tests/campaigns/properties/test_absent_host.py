@@ -20,7 +20,6 @@ from support.absent_host import (
 )
 
 import gossipbook as gb
-from gossipbook.genesis import ms_at
 
 pytestmark = pytest.mark.long
 
@@ -61,7 +60,7 @@ def test_return_of_the_host_undoes_no_agreed_trade(seed):
     until_final(cluster)
     cluster.run_until_converged()
     assert agreed and trades_at(cluster.peers[HOST], final=True) == agreed
-    now_ms = ms_at(at(cluster.now))
+    now_ms = cluster.peers[HOST].running.local_ms  # her links may have corrected her clock
     cluster.submit(1, order("buy", 1))
     until_final(cluster)
     assert cluster.peers[HOST].replica.sealed.time_ms >= now_ms, "time runs again"
