@@ -151,17 +151,22 @@ class Progress(NamedTuple):
 
     @classmethod
     def of(cls, protocol: GossipProtocol) -> "Progress":
-        finality = protocol.finality
-        assert finality is not None, "the network of a member folder has witnesses"
-        record, published = finality.vote_record, protocol.published.extent
-        is_complete = protocol.own.is_recovered and not record.is_recovering
+        finality, published = protocol.finality, protocol.published.extent
+        is_complete = protocol.own.is_recovered
+        if finality is None:  # a folder that was put together by hand
+            is_sole_witness, has_store_failed, seal_number = False, protocol.is_store_lost, 0
+        else:
+            is_complete = is_complete and not finality.vote_record.is_recovering
+            is_sole_witness = finality.sole_witness.is_this_peer
+            has_store_failed = finality.vote_record.has_store_failed
+            seal_number = finality.sole_witness.latest_own_seal(published.seal_number)
         return cls(
-            is_sole_witness=finality.sole_witness.is_this_peer,
+            is_sole_witness=is_sole_witness,
             is_store_complete=is_complete,
-            is_store_refuted=record.has_store_failed and not is_complete,
+            is_store_refuted=has_store_failed and not is_complete,
             has_accepted_loss=protocol.accepts_loss and is_complete,
             log_length=published.log_length,
-            seal_number=finality.sole_witness.latest_own_seal(published.seal_number),
+            seal_number=seal_number,
         )
 
 

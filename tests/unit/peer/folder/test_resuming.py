@@ -260,3 +260,17 @@ async def test_copy_gives_its_own_bill_after_a_close_with_a_warning(caplog):
         with trio.fail_after(30):
             assert (await ann.bill("DEMO")).quantity == 1
     assert "may be short" in caplog.text
+
+
+async def test_folder_of_a_network_without_witnesses_opens_and_keeps_its_watermark():
+    folder = MemberFolder(Path("ann"))
+    folder.path.mkdir(0o700)
+    genesis, keypair = gb.Genesis("exchange", [gb.Market("DEMO")]), gb.Keypair.generate()
+    genesis.save(folder.network)
+    keypair.save(folder.key)
+    async with gb.open_peer(genesis, keypair, store=folder.store, alone=True) as ann:
+        await ann.submit(ORDER)
+    async with gb.open_folder("ann", listen=False) as ann:
+        await ann.submit(ORDER)
+        assert len(ann.orders("DEMO")) == 2
+    assert folder.watermark.exists()
