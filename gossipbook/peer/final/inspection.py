@@ -186,8 +186,9 @@ def require_can_approve(peer: PeerView, change: MemberChange, *, force: bool) ->
 
 
 def has_request_ended(peer: PeerView, requested_change: Hashable) -> bool:
+    """Return whether the request that a change answers has ended. Only witnesses have open ones."""
     finality = peer.running.finality
-    return finality is not None and finality.approval_requests.has_ended(requested_change)
+    return finality is None or finality.approval_requests.has_ended(requested_change)
 
 
 def expected_market(peer: PeerView, symbol: str) -> Market | None:

@@ -108,3 +108,11 @@ async def test_status_members_and_name_mention_nothing_that_never_comes() -> Non
         assert (await alice.output("members"))[1].split() == ["peer", "link", "key"]
         named = await alice.output("name bob robert")
         assert named[-1] == "at this peer only: each peer keeps its own names"
+
+
+@virtual_time
+async def test_name_cannot_answer_a_request() -> None:
+    async with desk(ALICE, CLOSED) as alice:
+        with pytest.raises(gb.UsageError, match="omit `request 1`"):
+            await alice.do("name bob robert request 1")
+        assert "robert" not in "".join(await alice.output("members"))
