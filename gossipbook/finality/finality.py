@@ -1,8 +1,8 @@
 """Finality: all that witnesses add to a market, as one object on top of the market's components.
 
-It brings its own messages, timers and hooks. The market knows nothing of its components, which
-reach into it in three ways only: they add obstacles to signing and to catching up, they register
-callbacks, and they replace a few of its defaults. The subsystems are, from highest to lowest::
+It brings its own messages, timers and hooks, and builds the market with its own replica and policy.
+The market knows nothing of its components. They add obstacles to signing and to catching up,
+register callbacks, and replace a few defaults. The subsystems are, from highest to lowest::
 
     autopilot   which members are the witnesses, if this peer runs it
     approvals   a witness's own approvals, and the requests for them

@@ -69,6 +69,7 @@ class Gossip:
             reaches_everyone=transport.reaches_everyone,
         )
         self.pings = self.peering.pings
+        # Every peer announces what its transport can do, but only witnesses use tunnels.
         relays = transport.relays_tunnels and context.config.relay_tunnels > 0
         self.pings.announce(StatusFlag.TUNNELS, transport.opens_tunnels, at_once=False)
         self.pings.announce(StatusFlag.RELAY, relays, at_once=False)
