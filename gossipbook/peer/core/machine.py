@@ -24,7 +24,7 @@ receives every valid entry (``docs/design/core.md``).
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from gossipbook.errors import GossipbookError, RemoteError
+from gossipbook.errors import GossipbookError, RemoteError, UsageError
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.anti_entropy import HEADS_PER_TOKEN, AllHeads, Compare, GetHeads
 from gossipbook.gossip.codec import MARKET_CODEC, NO_CHANGE, Codec, Rule, one_token
@@ -131,6 +131,11 @@ class GossipProtocol:
             self._adopt(self.finality.market, self.finality.codec)
             self._on_input |= self.finality.input_handlers()
             self._rules |= self.finality.message_rules()
+        elif trusted is not None:
+            raise UsageError(
+                f"{genesis.name!r} has no witnesses, and so no checkpoint to trust; omit "
+                "checkpoint (--checkpoint)"
+            )
         else:
             self._adopt(Components.of_equal_peers(setup), MARKET_CODEC)
         assert self._rules.keys() == self._codec.numbers.keys(), "every message kind needs a rule"

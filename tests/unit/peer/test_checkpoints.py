@@ -153,3 +153,10 @@ async def test_trusted_checkpoint_that_the_store_has_skipped_causes_a_warning(ca
             assert "was not checked" not in caplog.text
         async with opening(2, network, store=store, checkpoint=skipped):
             assert f"the trusted checkpoint {skipped} was not checked" in caplog.text
+
+
+async def test_checkpoint_is_refused_without_witnesses():
+    genesis, checkpoint = gb.Genesis("equal", [gb.Market("TEA")]), f"0:{'ab' * 32}"
+    with pytest.raises(gb.UsageError, match="has no witnesses, and so no checkpoint"):
+        async with gb.open_peer(genesis, gb.Keypair.generate(), checkpoint=checkpoint):
+            pass
