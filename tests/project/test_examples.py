@@ -34,7 +34,7 @@ ROOT = Path(__file__).parents[2]
 EXAMPLES = sorted(path.name for path in (ROOT / "examples").glob("*.py"))
 APP = "fastapi_app.py"
 """The only example that runs under a web server instead of as a script. It prints nothing."""
-IN_TERMINALS = "four_witnesses.py", "plain_market.py", "typed_market.py"
+IN_TERMINALS = "four_witnesses.py", "own_database.py", "plain_market.py", "typed_market.py"
 """They need several commands, which the test files of their names run."""
 NOTEBOOK = ROOT / "examples/notebook.ipynb"
 

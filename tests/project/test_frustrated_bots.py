@@ -52,11 +52,8 @@ def student():
     return partial(printed("examples/classroom_auction.py").quote, "bea", mug="MUG", margin=1)
 
 
-TUTORIAL = "docs/tutorial.md", "TEA = gb.Genesis", "def seller", "def careful_buyer"
 BOTS = {
     "readme's app": Bot(app_of_the_readme, "TEA", 1, limit=3),
-    "careful buyer": Bot(taught("careful_buyer", *TUTORIAL), "TEA-EUR", 5, limit=5),
-    "seller": Bot(taught("seller", *TUTORIAL), "TEA-EUR", 1),
     "testing guide": Bot(taught("bot", FINALITY_GUIDE, "def bot"), "TEA", 3, limit=2),
     "plain buyer": Bot(taught("buyer", "docs/guides/testing.md", "def buyer"), "TEA", 3, limit=3),
     "buy": Bot(taught("buy", TRADING_GUIDE, "def buy("), "KWH", 1, limit=3),

@@ -1,9 +1,10 @@
-"""The README's examples run, and the documented `make` targets exist."""
+"""The README's examples run, the test of convergence finds bugs, and `make` has its targets."""
 
 import re
 import socket
 import time
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 
 import pytest
@@ -18,7 +19,10 @@ from gossipbook.peer.offline.stored_peer import open_ledger
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
-APP, PROPERTY_TEST = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+APP, APP_TEST = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+GUIDE = (ROOT / "docs/guides/testing.md").read_text().partition("\n## Test that peers converge")[2]
+CONVERGENCE_TEST, *_ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+THOROUGH_EXAMPLES = int(re.findall(r"For a thorough test, run (\d+)", GUIDE)[0])
 
 
 @pytest.mark.long
@@ -94,15 +98,22 @@ def test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery(
 
 
 @pytest.mark.long
-def test_property_test_passes() -> None:
-    run_property_test(PROPERTY_TEST, examples=5)
+def test_app_passes_its_property_test(tmp_path: Path) -> None:
+    done = run_test_of_app(APP, tmp_path)
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.long
-def test_property_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
-    broken = PROPERTY_TEST.replace("(schedule, genesis)", "(schedule, genesis, repair=False)")
+def test_app_fails_its_property_test_without_a_client_id(tmp_path: Path) -> None:
+    done = run_test_of_app(APP.replace("client_id=1, ", ""), tmp_path)
+    assert done.returncode == 1 and "THE INVARIANT FAILS" in done.stdout, done.stdout
+
+
+@pytest.mark.long
+def test_convergence_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
+    broken = CONVERGENCE_TEST.replace("(schedule, GENESIS)", "(schedule, GENESIS, repair=False)")
     with pytest.raises(gb.NotConverged):
-        run_property_test(broken, examples=5)
+        run_convergence_test(broken, examples=5)
 
 
 @pytest.mark.parametrize("bug", CONVERGENCE_BUGS)
@@ -114,14 +125,14 @@ def test_bug_can_be_planted(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.soak
 @pytest.mark.power
 @pytest.mark.parametrize("bug", CONVERGENCE_BUGS)
-def test_property_test_finds_bug_with_nine_of_ten_seeds(
+def test_convergence_test_finds_bug_with_nine_of_ten_seeds(
     bug: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     CONVERGENCE_BUGS[bug](monkeypatch)
     missed = []
     for draw_seed in range(10):
         try:
-            run_property_test(PROPERTY_TEST, draw_seed=draw_seed)
+            run_convergence_test(CONVERGENCE_TEST, draw_seed=draw_seed)
         except (AssertionError, gb.NotConverged):
             continue
         missed.append(draw_seed)
@@ -132,8 +143,8 @@ def test_property_test_finds_bug_with_nine_of_ten_seeds(
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.power
-def test_property_test_has_no_false_alarm() -> None:
-    run_property_test(PROPERTY_TEST, examples=1_000)
+def test_convergence_test_has_no_false_alarm() -> None:
+    run_convergence_test(CONVERGENCE_TEST, examples=1_000)
 
 
 def test_documented_make_targets_exist() -> None:
@@ -144,10 +155,17 @@ def test_documented_make_targets_exist() -> None:
             assert f"\n{target}:" in makefile
 
 
-def run_property_test(code: str, *, examples: int | None = None, draw_seed: int = 0) -> None:
-    """Run the README's test on fixed examples, by default as many as it says, without shrinking."""
-    if examples is not None:
-        code = re.sub(r"max_examples=\d+", f"max_examples={examples}", code)
+def run_test_of_app(app: str, folder: Path) -> CompletedProcess[str]:
+    (folder / "app.py").write_text(app)
+    (folder / "test_app.py").write_text(APP_TEST)
+    return run_python("-m", "pytest", "-q", "--hypothesis-seed=0", "test_app.py", cwd=folder)
+
+
+def run_convergence_test(
+    code: str, *, examples: int = THOROUGH_EXAMPLES, draw_seed: int = 0
+) -> None:
+    """Run the guide's test on fixed examples, without shrinking."""
+    code = re.sub(r"max_examples=\d+", f"max_examples={examples}", code)
     fixed = f"@seed({draw_seed})\n@settings(phases=[Phase.generate], report_multiple_bugs=False, "
     names: dict[str, Any] = {"__name__": "readme", "Phase": Phase, "seed": seed}
     exec(code.replace("@settings(", fixed), names)

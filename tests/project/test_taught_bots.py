@@ -192,19 +192,6 @@ def app_of_the_readme():
 
 
 @case
-def careful_buyer_and_seller_of_the_tutorial():
-    page = printed("docs/tutorial.md", "TEA = gb.Genesis", "def seller", "def careful_buyer")
-
-    def check(peers):
-        assert peers[BOT].position("TEA-EUR").quantity == 5
-        assert [order.remaining for order in peers[2].orders("TEA-EUR")] == [45]
-
-    options = {"others": {2: page.seller}, "invariant": page.never_overbuys, "check": check}
-    schedules = network(page.TEA, witnesses=0, orders=False)
-    return schedules, player(page.TEA, page.careful_buyer, **options)
-
-
-@case
 def buyer_of_the_testing_guide():
     page = printed("docs/guides/testing.md", "def buyer")
     return network(TEA, witnesses=0), player(TEA, page.buyer, invariant=page.at_most_three)

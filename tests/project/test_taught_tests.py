@@ -1,13 +1,13 @@
 """Every assertion that the manual or an example teaches fails for some planted bug.
 
 CI checks that each assertion has a bug, and that the bug can still be planted. ``make power``
-runs them. ``test_readme.py`` rates the README's test.
+runs them. ``test_readme.py`` rates the README's test and that of convergence.
 """
 
 import ast
 import re
 from collections.abc import Callable, Iterator
-from functools import partial, wraps
+from functools import partial
 from traceback import extract_tb
 from typing import NamedTuple
 
@@ -44,19 +44,12 @@ OVERBUYS = {'peer.exposure("TEA")["buy"]': 'peer.orders("TEA")'}
 STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
 
 CONVERGE = "test_peers_converge()"
-REAL_PEERS = "run_examples(test_real_peers_converge)"
 PARTITION = "run(test_nothing_is_final_in_a_partition, None)"
-EARLIER_OFFER = "test_earlier_offer_wins_at_every_peer()"
 BUDGET = "test_bot_keeps_its_budget()"
 TRADERS = "test_traders_trade_at_most_their_units_and_none_at_a_loss()"
 
 CASES = {
     "docs/guides/testing.md": [
-        Case("first.book(", CONVERGE, CONVERGENCE_BUGS["root_omits_lots"]),
-        Case("first.depth(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_volume"]),
-        Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
-        Case("peers[0].depth(", REAL_PEERS, CONVERGENCE_BUGS["undo_forgets_volume"]),
-        Case("== len(orders)", REAL_PEERS, {"restart(crashed)": "restart(crashed, store='lost')"}),
         Case("quantity <= 3", "test_buyer_never_overbuys()", {"client_id=step, ": ""}),
         Case(
             "quantity >= -5",
@@ -68,6 +61,14 @@ CASES = {
             "test_buyer_finishes_after_a_crash_in_a_partition()",
             {"client_id=step": "client_id=1"},
         ),
+        Case(
+            "is not None",
+            "run(test_unsent_bid_survives_a_crash, None)",
+            {"restart(0)": "restart(0, store='lost')"},
+        ),
+        Case("first.book(", CONVERGE, CONVERGENCE_BUGS["root_omits_lots"]),
+        Case("first.depth(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_volume"]),
+        Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
     ],
     "docs/guides/testing_finality.md": [
         Case("quantity <= 2", "test_bot_stays_within_its_limit()", OVERBUYS),
@@ -91,9 +92,6 @@ CASES = {
     "docs/tutorial.md": [
         Case("== late.order_id", "run(busted_trade)", stub(gb.MemoryNetwork, "partition")),
         Case('== "cancelled"', "run(test_cancel_reaches_other_peer, None)", IGNORES_CANCELS),
-        Case("== [early.order_id]", EARLIER_OFFER, MISSES_A_TRADE),
-        Case("peer.proofs()", EARLIER_OFFER, stub(gb.sim.SimulatedPeer, "proofs", [])),
-        Case("quantity <= 5", "test_careful_buyer_never_overbuys()", {"5, client_id=1": "5"}),
     ],
     "examples/classroom_auction.py": [Case("left ==", "run(main)", WRONG_CASH)],
     "examples/club_season.py": [
@@ -156,7 +154,7 @@ def test_assertion_fails_for_its_bug(path, case, monkeypatch, tmp_path):
     code = plant(case, code_of(path), monkeypatch)
     module = ast.parse(code.replace("settings(", "thorough("))
     module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
-    names = {"__name__": "taught", "run": run, "run_examples": run_examples, "thorough": thorough}
+    names = {"__name__": "taught", "run": run, "thorough": thorough}
     exec(compile(module, f"<{path}>", "exec"), names)
     with pytest.raises((AssertionError, ExceptionGroup)) as raised:
         exec(case.call, names)
@@ -191,13 +189,6 @@ def thorough(**taught) -> settings:
 
 def run(function, *arguments, **options) -> None:
     trio.run(partial(function, *arguments, **options), clock=MockClock(autojump_threshold=0))
-
-
-def run_examples(test) -> None:
-    """Run an async property test, as pytest-trio does."""
-    example = test.hypothesis.inner_test
-    test.hypothesis.inner_test = wraps(example)(lambda **drawn: run(example, **drawn))
-    test(autojump_clock=None)
 
 
 def failed_lines(error: BaseException, filename: str) -> Iterator[int]:

@@ -17,7 +17,8 @@ import gossipbook as gb
 from gossipbook.peer.offline.stored_peer import open_ledger
 
 EXAMPLE = ROOT / "examples/typed_market.py"
-PAGES = [ROOT / "docs/guides" / name for name in ("equal_peers.md", "adding_witnesses.md")]
+NAMES = "final_trades.md", "guides/equal_peers.md", "guides/adding_witnesses.md"
+PAGES = [ROOT / "docs" / name for name in NAMES]
 SECTIONS = dict(
     section.split("\n", 1) for page in PAGES for section in page.read_text("utf-8").split("\n## ")
 )
@@ -65,9 +66,14 @@ def test_lasting_peers_name_each_other():
 @pytest.mark.long
 def test_terminals_show_the_guides_trade_cancel_and_rollback(tmp_path, capfd):
     addresses = addresses_of_the_guide()
-    story = SECTIONS["Trading"] + SECTIONS["A late order"]
-    bid, offer, cancel, second_bid, late_offer, rival_offer = typed_in(story)
-    traded, before_rollback, after_rollback = shown_in(story)
+    bid, offer, cancel = typed_in(SECTIONS["Trading"])
+    (traded,) = shown_in(SECTIONS["Trading"])
+    second_bid = "ann", "buy 2 9.00"
+    late_offer, rival_offer = ("bob", "sell 1.5 9.00"), ("cat", "sell 2 9.00")
+    before_rollback = "my fill: sell 2.0 at 9.00"
+    after_rollback = (
+        "TEA\nbid  price  ask  orders\n      9.00  1.5       1\nmy fill: sell 0.5 at 9.00\nroot"
+    )
 
     with terminals_of(PROGRAM, tmp_path) as terminals:
         for name in "ann", "bob", "cat":
