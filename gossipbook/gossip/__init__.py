@@ -25,6 +25,7 @@ Modules, in reading order::
     comparison             divergence.py, forks.py
     this peer's own log    signing/
     catching up            catch_up.py, freshness.py
+    display names          names.py
     the messages           codec.py, routine.py
     constructing all this  wiring.py, components.py
 """

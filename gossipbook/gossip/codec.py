@@ -19,6 +19,7 @@ from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.framework.decoding import in_message, read_int
 from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
@@ -42,6 +43,9 @@ MARKET_KINDS: dict[int, Any] = {
     11: Goodbye,
     12: YourHead,
     25: KeyInUse,
+    31: NameSummary,
+    32: GetNames,
+    33: Names,
 }
 """The message classes by their numbers on the wire, which a version of the link protocol fixes."""
 

@@ -21,6 +21,7 @@ from gossipbook.gossip.framework import interface
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.outbox import Outbox
+from gossipbook.gossip.names import NameExchange
 from gossipbook.gossip.overlay.policy import Policy
 from gossipbook.gossip.signing.components import Signing
 from gossipbook.gossip.signing.first_state import (
@@ -79,6 +80,9 @@ class Components:
         )
         gossip.write_queue.clock.record(stored.clock_high_water)
         gossip.peering.exchange.stored.restore(addresses_in(stored.peers))
+        self.names = NameExchange(
+            context, keypair=setup.keypair, write_queue=gossip.write_queue, peering=gossip.peering
+        )
 
         has_addresses = len(gossip.peering.address_book) > 0
         findings = examine(setup.start, own_id, stored, replica, has_addresses=has_addresses)

@@ -46,6 +46,11 @@ def find_member(
         else:
             candidates = [key.hex() for key in found]
         raise UsageError(f"ambiguous member {text[:64]!r}; write one of {_some(candidates)}")
+    if claimants := [key for key, name in names.items() if name_key(name).startswith(f"{typed} (")]:
+        raise UsageError(
+            f"anybody can announce the name {text!r}, so write the key that you mean: "
+            f"{_some(key.hex() for key in claimants)}"
+        )
     choice = f"a name ({_some(names.values())})" if names else "a name"
     raise UsageError(f"unknown member {text[:64]!r}; write {choice}, or the 64 hex digits of a key")
 

@@ -94,6 +94,7 @@ class PackedReplica(Replica):
         if isinstance(stored, PagedState):
             replica._resume(stored, summary or Summary(), local_ms)
         replica.add_history(stored.entries, stored.proofs, stored.asides, local_ms=local_ms)
+        replica.announced_names.restore(stored.names.values())
         if replica.is_old:  # or the first reads would lack the history
             replica.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
             replica.deferrals.uncharged.clear()

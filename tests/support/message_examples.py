@@ -23,6 +23,7 @@ from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
@@ -42,6 +43,7 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
+from gossipbook.replica.announced_names import AnnouncedNames, NameClaim
 from gossipbook.replica.approval_payload import encode_change, encode_listing
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.cuts import Cut
@@ -167,6 +169,10 @@ CUTS = Cut(SECOND_S, _R[0xA1], _R[0xB1]), Cut(SECOND_S + 1, _R[0xA1], _R[0xB1])
 
 SEEKING = Seeking(ALICE.author, START_MS, b"", b"", ((BOB.author, b"203.0.113.5:7000"),))
 
+NAME_CLAIM = NameClaim.sign(ALICE.keypair, "alice", version=1, network_id=GENESIS.network_id)
+_NAMES = AnnouncedNames(None, lambda _: True)
+_NAMES.add(NAME_CLAIM)
+
 EXAMPLES: tuple[Message, ...] = (
     News((RUN,), (BOB_HEAD,), reply=False, complete=True),
     GetEntries(((ALICE.author, 0, 2), (BOB.author, 0, 1))),
@@ -200,5 +206,8 @@ EXAMPLES: tuple[Message, ...] = (
     Block(LEDGER_BLOCK.id, LEDGER_BLOCK.data),
     SEEKING._replace(signature=ALICE.keypair.sign(SEEKING.signed_bytes(SEALED.network_id))),
     TunnelCall(ALICE.author),
+    NameSummary(_NAMES.root, 1),
+    GetNames(0),
+    Names(0, 1, (NAME_CLAIM,)),
 )
-"""One message of each kind, in the order of their kind numbers, 0 to 30."""
+"""One message of each kind, in the order of their kind numbers, 0 to 33."""

@@ -34,4 +34,4 @@ def expect(terminals, name, typed, shown):
     """Type a line, and wait for the lines shown. A key at the end of one is not compared."""
     terminals.type(name, typed)
     for line in shown:
-        terminals.wait_for_text(name, re.sub(r"[0-9a-f]{8}$", "", line))
+        terminals.wait_for_text(name, re.sub(r"[0-9a-f]{8}\)?$", "", line))

@@ -1,5 +1,5 @@
-"""A store of a user's own class, without a ledger. It appends each write to a file as a pickle,
-and reads them all when it is opened.
+"""A store of a user's own class, without a ledger or names. It appends each write to a file as a
+pickle, and reads them all when it is opened.
 """
 
 from __future__ import annotations
@@ -117,7 +117,9 @@ class OpenPickledStore:
                 list(write.seals),
                 list(write.votes),
                 list(write.vouched),
-                *write[9:],
+                write.checkpoint,
+                write.is_anew,
+                write.votes_from,
             ),
             self._file,
         )

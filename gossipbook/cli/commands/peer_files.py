@@ -28,7 +28,11 @@ class PeerFiles:
 
     key: str
     store: str
-    is_named: bool
+    name: str | None
+
+    @property
+    def is_named(self) -> bool:
+        return self.name is not None
 
     @classmethod
     def of(cls, name: str | None, *, key: str | None, store: str | None) -> Self:
@@ -37,7 +41,7 @@ class PeerFiles:
             if key is None or store is None:
                 missing = "--key" if key is None else "--store"
                 raise click.UsageError(f"Missing option '{missing}'. {NO_FILES}")
-            return cls(key=key, store=store, is_named=False)
+            return cls(key=key, store=store, name=None)
         reject_invitation(name, "run `gossipbook join INVITATION`")
         if key is not None or store is not None:
             raise click.UsageError(
@@ -49,7 +53,7 @@ class PeerFiles:
                 "ann.db in this folder, or give files with --key, --store and --network"
             )
         name = normalized_name(name)
-        return cls(key=f"{name}.key", store=f"{name}.db", is_named=True)
+        return cls(key=f"{name}.key", store=f"{name}.db", name=name)
 
     def creates_key(self, genesis: gb.Genesis) -> bool:
         return self.is_named and creates_key(self.key, genesis)

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from logging.handlers import WatchedFileHandler
 
 import gossipbook as gb
-from gossipbook.cli.common.output import printable
+from gossipbook.cli.common.output import SHORT_ID, printable
 from gossipbook.identity import short
 from gossipbook.peer.event_log import IS_EVENT
 from gossipbook.util.printing import print_to_stderr
@@ -104,14 +104,14 @@ class TextLines(logging.Formatter):
         name = record.name.removeprefix("gossipbook.")
         if threading.get_ident() == self._thread:
             self._update_names()
-        text = re.sub(r"\b[0-9a-f]{8}\b", self._name, printable(record.getMessage()))
+        text = re.sub(SHORT_ID, self._name, printable(record.getMessage()))
         line = f"{time} {level:<5} {name}: {text}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
     def _name(self, digits: re.Match[str]) -> str:
         """Return an abbreviated peer id, preceded by the member's name if exactly one matches."""
         name = self._by_digits.get(digits[0])
-        return digits[0] if name is None else f"{name} ({digits[0]})"
+        return digits[0] if name is None else f"{name.partition(' ')[0]} ({digits[0]})"
 
     def _update_names(self) -> None:
         if (names := self._read_names()) is not self._names:

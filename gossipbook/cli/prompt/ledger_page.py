@@ -26,7 +26,7 @@ async def answer_ledger(
     for trade in page:
         sides = trade.buyer, trade.seller
         time = f"{trade.time:%Y-%m-%d %H:%M:%S}"
-        rows.append((time, trade.price, trade.quantity, *map(names.peer, sides)))
+        rows.append((time, trade.price, trade.quantity, *map(names.trader, sides)))
         tones.append("good" if peer.peer_id in sides else "plain")
     lines = [Line(f"{symbol}: {len(page) or 'no'} final {plural('trade', len(page))}")]
     lines += table(HEADS, rows, tones) if rows else []

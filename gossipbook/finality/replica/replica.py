@@ -137,6 +137,7 @@ class SealedReplica(Replica):
         replica.replay_history(
             stored.entries, finals, stored.proofs, stored.asides, local_ms=local_ms
         )
+        replica.announced_names.restore(stored.names.values())
         return replica
 
     def replay_history(

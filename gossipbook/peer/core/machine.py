@@ -34,6 +34,7 @@ from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.framework import interface
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.decoding import in_message
+from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
@@ -88,6 +89,7 @@ class GossipProtocol:
         transport: TransportTraits = TransportTraits(),  # noqa: B008  (immutable)
         choose_targets: ChooseTargets | None = None,
         autopilot: bool = False,
+        name: str | None = None,
         replica: Replica | None = None,
     ) -> None:
         """Create the protocol state of a peer from the contents of its store.
@@ -96,6 +98,7 @@ class GossipProtocol:
         ``trusted`` is the number and root hash of a checkpoint that the user trusts.
         ``keep_trades_ms`` and ``backfill_bytes`` limit this peer's copy of the ledger.
         ``choose_targets`` replaces the random choice of the links to which entries are pushed.
+        ``name`` is announced for this key; it must be valid, and the network open.
         ``replica`` is the result of ``restored_for_peer``, if the caller has it already.
         """
         stored = stored or StoredState()
@@ -103,6 +106,7 @@ class GossipProtocol:
         self.config = config = config or GossipConfig()
         self.replica = replica = replica or restored_for_peer(genesis, stored, settings, own_id)
         self._random = random
+        self._name = name
         setup = Setup(
             keypair=keypair,
             replica=replica,
@@ -158,6 +162,7 @@ class GossipProtocol:
         self._forks = gossip.forks
         self._push = gossip.push
         self._anti_entropy = gossip.anti_entropy
+        self._name_exchange = market.names
         self.divergences = gossip.divergences
         self.departure = gossip.departure
         self.first_state = signing.findings.first_state
@@ -209,6 +214,9 @@ class GossipProtocol:
             Goodbye: Rule(self._peering.on_goodbye),
             YourHead: Rule(self._signer.on_your_head),
             KeyInUse: Rule(self._on_key_in_use),
+            NameSummary: Rule(self._name_exchange.on_summary, one_token),
+            GetNames: Rule(self._name_exchange.on_get_names, one_token),
+            Names: Rule(self._name_exchange.on_names),
         }
 
     # ---------------------------------------------------------------- entry points
@@ -227,6 +235,8 @@ class GossipProtocol:
         outbox.after("dial", 0)
         self._head_check.start()
         self.store_recovery.start()
+        if self._name is not None:
+            self._name_exchange.claim(self._name)
         if self.finality is not None:
             self.finality.start()
         self._apply_scheduler.schedule()
@@ -433,6 +443,7 @@ class GossipProtocol:
         if link is not None:
             self._head_check.greet(link)
             self._peering.greet(link)
+            self._name_exchange.send_summary(link)  # first, so that names precede their trades
             self._anti_entropy.compare(link)
         if self.finality is not None:
             self.finality.on_link_up(up, link)
@@ -509,6 +520,7 @@ class GossipProtocol:
         if self.finality is not None:
             self.finality.on_compare(link, compare)
         self._anti_entropy.on_compare(link, compare)
+        self._name_exchange.repeat_summary(link)
 
     def _on_verified(self, verified: interface.Verified) -> None:
         link, own_entries = self._push.on_verified(verified)

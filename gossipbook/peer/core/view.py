@@ -105,7 +105,9 @@ class PeerView:
 
     @property
     def replica(self) -> Replica:
-        """The logs and matching engines, for debugging. Do not modify them."""
+        """The logs and matching engines, for debugging. Everything behind this property is
+        internal, and may change in any release. Do not modify it.
+        """
         return self.running.replica
 
     @property
@@ -127,8 +129,12 @@ class PeerView:
 
         A key that has replaced another goes by the same name, unless it has its own. Different
         members never share a name: a given name that is taken gets a suffix ("bob.ed4928c6").
+
+        Any other key that has announced a name, with ``name=`` of ``open_peer``, has that name and
+        its first eight hex digits: "ann (33059e5b)".
         """
-        return self.replica.directory.names(self.names)
+        replica = self.replica
+        return replica.announced_names.added_to(replica.directory.names(self.names))
 
     def name_of(self, key: PeerId) -> str:
         """Return a key's name in ``all_names``, or else its first eight hex digits.

@@ -35,7 +35,7 @@ from gossipbook.peer.final.invitation import (
     lost_key_request,
 )
 from gossipbook.peer.final.invitation_table import InvitationTable, Issued, require_usable
-from gossipbook.peer.inspection import find_key
+from gossipbook.peer.inspection import find_key, given_names
 from gossipbook.replica.approval_payload import Payload
 from gossipbook.replica.directory import with_suffix
 from gossipbook.replica.member_changes import Admit, MemberChange, Name, Replace, new_key
@@ -106,7 +106,7 @@ class Inviter:
         if name is not None and lost_key:
             replaces = find_key(self._peer, name)
             self._require_replaceable(replaces)
-            name = self._peer.all_names.get(replaces)
+            name = given_names(self._peer).get(replaces)
         elif name is not None:
             name = normalized_name(name)
             self._require_free(name)
@@ -252,7 +252,7 @@ class Inviter:
                     return Waiting(obstacle)
             await until_log_is_sealed(self._driver)
         if peer.replica.may_write(key):
-            if self._admissions.pop(key, None) and key not in peer.all_names:
+            if self._admissions.pop(key, None) and key not in given_names(peer):
                 await self._name_twin(key, normalized_name(request.name))
             return Welcome(peer.genesis.origin._file_text(), peer.checkpoint or "")
         return Waiting(self._describe_pending(key))

@@ -21,6 +21,7 @@ from gossipbook.peer.folder.readiness import wait_until_ready
 from gossipbook.peer.folder.recovery_advice import recovery_advice
 from gossipbook.peer.folder.resuming import Member
 from gossipbook.peer.folder.saved_address import Default
+from gossipbook.peer.inspection import given_names
 from gossipbook.peer.opening import open_peer, wants_autopilot
 from gossipbook.peer.peer import Peer, parse_addresses
 from gossipbook.transport.address import parse
@@ -62,7 +63,7 @@ async def start_market(
     - ``listen`` and ``advertise`` are those of ``TlsTransport``. Port 0 means the folder's last
       port if that is free, and otherwise any.
     - ``name`` is this member's name in a new market; by default the folder's name.
-    - ``peer_options`` are those of ``open_peer``, except ``store`` and ``transport``.
+    - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport`` and ``name``.
 
     Recovery, errors and closing are as for ``open_folder``.
     """
@@ -106,7 +107,7 @@ async def join_market(
       member that is or was the sole witness listens where it last did. If the machine loses an
       address that nobody chose, the peer moves to the new one, and ``Peer.address`` follows.
     - ``name`` is a new member's name; by default the folder's name.
-    - ``peer_options`` are those of ``open_peer``, except ``store`` and ``transport``.
+    - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport`` and ``name``.
 
     The block begins once the peer is admitted, has caught up and can submit. Admission may need
     other witnesses, so use a timeout; the reason for a wait is logged as a warning. A member that
@@ -144,7 +145,7 @@ async def open_folder(
     - ``folder`` comes from ``start_market``, ``join_market`` or the command line.
     - ``listen`` is that of ``TlsTransport``, or False to only dial. By default the peer listens
       where it last did, if it ever has.
-    - ``peer_options`` are those of ``open_peer``, except ``store`` and ``transport``.
+    - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport`` and ``name``.
 
     The peer dials the members that it knows. The sole witness can submit at once. Any other member
     can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``. If nobody answers
@@ -182,7 +183,8 @@ def _check_call(function: str, options: dict[str, Any], transport: TlsTransport)
     require_trio(
         f"gossipbook.{function}", f"use gossipbook.aio.{function}, with the same arguments"
     )
-    allowed = signature(open_peer).parameters.keys() - {"genesis", "keypair", "store", "transport"}
+    fixed = {"genesis", "keypair", "store", "transport", "name"}  # a member has its name already
+    allowed = signature(open_peer).parameters.keys() - fixed
     if unknown := options.keys() - allowed:
         raise UsageError(
             f"{function} takes no {min(unknown)}=; peer options are {', '.join(sorted(allowed))}"
@@ -211,7 +213,7 @@ def _require_same_market(folder: MemberFolder, genesis: Genesis, market: Market)
 
 
 def _warn_of_other_name(peer: Peer, name: str | None) -> None:
-    held = peer.all_names.get(peer.peer_id)
+    held = given_names(peer).get(peer.peer_id)
     if name is not None and held is not None and name_key(normalized_name(name)) != name_key(held):
         log.warning(
             "this folder's member is %s, not %s; give each member its own folder", held, name

@@ -97,6 +97,8 @@ class World(Brief):
     """Whether the liar lacks the same, and so confirms that copy."""
     seal_loss_s: float = 0
     """For how long after her restart from it all seals are lost, so that only claims warn her."""
+    has_names: bool = False
+    """Whether each peer announces a name, and another at each start. The network must be open."""
     rounds: int = 0
     """How many rounds with fresh funds the witnesses play, in the step "change"."""
     has_week: bool = False

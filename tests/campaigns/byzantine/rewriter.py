@@ -17,6 +17,7 @@ from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, decode_run, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.log.ids import further_log
 from gossipbook.log.seal import SKIP, Seal, Vote
+from gossipbook.replica.announced_names import NameClaim
 from gossipbook.util.encoding import MAX_INTEGER
 from gossipbook.util.merkle import hash_bytes
 
@@ -135,6 +136,9 @@ class Rewriter:
         if isinstance(value, Seal):
             return dataclasses.replace(value, **part)
         value = _consistent(value._replace(**part), step)
+        if type(value) is NameClaim and value.key == self._signer.peer_id and step != "signature":
+            signed_bytes = value._signed_bytes(self._signer.network_id)
+            return value._replace(signature=self._signer.keypair.sign(signed_bytes))
         return self._signed(value) if is_signed and step != "signature" else value
 
     # ---------------------------------------------------------------- signing

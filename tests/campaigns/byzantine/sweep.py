@@ -73,6 +73,9 @@ STAGES = {
         ("GetSums", "SumsPart"),
         Case(0, World(store="lost", activates_late=True), acts=(Restart("join", "lost"),)),
     ),
+    "names": Stage(
+        ("NameSummary", "GetNames", "Names"), Case(0, World(is_open=True, has_names=True))
+    ),
     "nat": Stage(("Seeking", "TunnelCall", "Peers"), Case(0, World(has_nat=True, restarted=1))),
 }
 

@@ -26,6 +26,7 @@ from gossipbook.gossip.anti_entropy import AllHeads, Compare, GetHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import ForkProofs, GetIds, Ids
 from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
@@ -46,6 +47,7 @@ from gossipbook.log.seal import (
     Vote,
     pack_votes,
 )
+from gossipbook.replica.announced_names import NameClaim
 from gossipbook.replica.checkpoint import CheckpointCertificate
 from gossipbook.replica.divergence.cuts import Cut
 from gossipbook.replica.key_logs import MAX_HOLDING_LOGS
@@ -109,6 +111,26 @@ class Grammar:
     def message(self) -> Message:
         """Draw a message of any kind."""
         return self.random.choice(self._kinds)()
+
+    def about_names(self) -> Message:
+        """Draw a message of the name exchange."""
+        serial = self._small()
+        match self.random.below(3):
+            case 0:
+                return NameSummary(self._bytes(32), self._number())
+            case 1:
+                return GetNames(serial)
+        return self.names(serial)
+
+    def names(self, after: int) -> Names:
+        """Draw a page of the attacker's claims, some invalid, or under another peer's id."""
+        return Names(after, self._number(), self._some(self._claim))
+
+    def _claim(self) -> NameClaim:
+        name = self.random.choice(["eve", "ann", "é" * 32, "=1+1", "a\nb", "ann (33059e5b)"])
+        network_id = self.side.replica.genesis.network_id
+        claim = NameClaim.sign(self.keypair, name, version=self._number(), network_id=network_id)
+        return claim if self.random.below(4) else claim._replace(key=self._author())
 
     # ---------------------------------------------------------------- signed parts
 

@@ -36,6 +36,7 @@ from gossipbook.gossip.forks import GetIds, Ids
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Learn
 from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.names import GetNames
 from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.identity import Keypair, PeerId
@@ -82,6 +83,9 @@ FLOODS = (6, 6, 6, 450)
 OFFSETS_US = (0, 0, 0, 200_000, -200_000, 3_000_000, -3_000_000, 3_600_000_000)
 OFFER_BIT = ping_token(StatusFlag.CORRECTED_CLOCK, 0)
 
+UNNAMED_EXAMPLES = EXAMPLES[:-3]
+"""The grammar draws the messages about names. More examples would change recorded scripts."""
+
 
 class Kind(IntFlag):
     """The first byte of a script: the configuration of the harness."""
@@ -114,6 +118,9 @@ LEDGER_SEEDS = 0xE0
 FURTHER_SEEDS = range(0x10, 0x40)
 """With a second byte in this range, the attackers have further logs, and lie about those of others.
 """
+
+NAME_SEEDS = range(0x68, 0x70)
+"""With a second byte in this range, the attackers also announce names."""
 
 STEPS = (
     "wait",
@@ -165,6 +172,7 @@ class Script:
         self.draws = draws
         kind, seed = Kind(draws.below(256)), draws.below(256)
         self.pace = Pace(seed & Pace.ALL)
+        self.has_names = seed in NAME_SEEDS
         genesis = MEMBERS_ONLY if Kind.MEMBERS_ONLY in kind else GENESIS
         if seed >= LEDGER_SEEDS:
             genesis = WITH_LEDGER
@@ -268,7 +276,8 @@ class Script:
 
     def send_message(self) -> None:
         """Send a well-formed message with arbitrary field values from an attacker."""
-        self._send_from_attacker(lambda remote: [self.grammar_of(remote).message()])
+        draw = Grammar.about_names if self.has_names and self.draws.below(2) else Grammar.message
+        self._send_from_attacker(lambda remote: [draw(self.grammar_of(remote))])
 
     def send_entries(self) -> None:
         """Send valid or forged entries of any author from an attacker."""
@@ -286,7 +295,12 @@ class Script:
 
     def _answers(self, remote: RemoteEnd) -> Sequence[Message]:
         received = remote.received
-        return self._replies(received[-1 - self.draws.below(len(received))]) if received else ()
+        if not received:
+            return ()
+        request = received[-1 - self.draws.below(len(received))]
+        if isinstance(request, GetNames):
+            return [self.grammar_of(remote).names(request.after)]
+        return self._replies(request)
 
     def send_garbage(self) -> None:
         """Send arbitrary bytes or a corrupted message from an attacker."""
@@ -297,7 +311,7 @@ class Script:
             case 0:
                 return [self.draws.take(self.draws.below(64))]
             case 1:
-                return [_without_signatures(self._corrupted(self.draws.choice(EXAMPLES)))]
+                return [_without_signatures(self._corrupted(self.draws.choice(UNNAMED_EXAMPLES)))]
             case 2 if remote.received:
                 return [remote.received[-1]]  # an echo
         return [self._corrupted(self.grammar_of(remote).message())]

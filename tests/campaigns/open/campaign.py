@@ -107,3 +107,5 @@ async def _play_episodes(network, plot):
         network.timeline.add(f"episode: {episode.__name__}")
         await episode(network)
         await network.judge.check(network.regulars)
+        if network.world.has_names:
+            await network.judge.check_names(network.regulars)

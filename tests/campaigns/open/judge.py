@@ -20,6 +20,7 @@ NO_FORK = "no key forks"
 NO_ACCUSATION = "no peer diverges or is banned"
 NO_LOST_ORDER = "no order is lost"
 JOIN = "within a minute, a newcomer catches up, and then has every order"
+NAMES = "within a minute, every regular shows the name of every other"
 
 RESTING = gb.LimitOrder(MARKET, "buy", price=1, quantity=1)
 """It never trades, so it stays in the book when its entry is pruned."""
@@ -75,6 +76,15 @@ class Judge:
         self._timeline.add(f"equal books after {trio.current_time() - began_s:.1f} s")
         self._counts["checks"] += 1
 
+    async def check_names(self, regulars):
+        peers = [regular.peer for regular in regulars]
+        keys = [peer.peer_id for peer in peers]
+        expected = {(key, f"{name_for(key)} ({key.hex()[:8]})") for key in keys}
+        with trio.move_on_after(LIMIT_S) as limit:
+            while not all(expected <= peer.all_names.items() for peer in peers):
+                await trio.sleep(POLL_S)
+        require(not limit.cancelled_caught, NAMES, [len(peer.all_names) for peer in peers])
+
     async def check_join(self, newcomer):
         """Judge a peer that has just started, beside regulars that have passed ``check``."""
         with trio.move_on_after(LIMIT_S) as limit:
@@ -85,6 +95,10 @@ class Judge:
     def _require_orders(self, machine, rule):
         lost = [order_id for order_id in self._expected if machine.peer.order(order_id) is None]
         require(not lost, rule, f"peer {machine.index} lacks {len(lost)}, such as {lost[:1]}")
+
+
+def name_for(key):
+    return f"trader-{key[-1]}"
 
 
 def _agree(peers):

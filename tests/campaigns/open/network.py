@@ -9,7 +9,7 @@ from enum import Enum
 from itertools import count
 
 import trio
-from campaigns.open.judge import MARKET, Judge
+from campaigns.open.judge import MARKET, Judge, name_for
 
 import gossipbook as gb
 from gossipbook.gossip.signing.pens import SimulatedPens
@@ -118,6 +118,7 @@ class Network:
             config=self.world.config,
             seed=self.draw.getrandbits(32),
             verifier=self._verifier,
+            name=name_for(machine.keypair.peer_id) if self.world.has_names else None,
         )
         await self._nursery.start(machine.run, opening)
         machine.start_soon(self.judge.watch, machine)

@@ -29,6 +29,8 @@ class World:
     """Whether each start of a regular names all others. Otherwise it keeps its first contact."""
     has_few_addresses: bool = True
     has_few_logs: bool = False
+    has_names: bool = False
+    """Whether every peer announces a name."""
 
     @property
     def config(self):

@@ -64,7 +64,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_hex_block_is_parsed() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 114
+    assert len(BLOCKS) == PAGE.count("```hex ") == 117
 
 
 def test_example_keys_derive_from_their_seeds() -> None:
@@ -348,6 +348,17 @@ def test_signature_of_seeking_message_excludes_the_address() -> None:
     signed = b"gossipbook/1 seeking\0" + fields
     assert BLOCKS["seeking-signs"] == signed
     assert bindings.crypto_sign_open(signature + signed, ALICE) == signed
+
+
+def test_name_is_signed_and_hashed_as_documented() -> None:
+    kind, after, last, claim = cbor2.loads(BLOCKS["Names"])
+    content = ALICE + (1).to_bytes(8) + b"alice"
+    assert (kind, after, last, claim[:40] + claim[104:]) == (33, 0, 1, content)
+    signed = b"gossipbook/1 name signature\0" + NETWORK + content
+    assert bindings.crypto_sign_open(claim[40:104] + signed, ALICE) == signed
+    root = blake3(b"\x11gossipbook/1 name" + content).digest()
+    assert BLOCKS["NameSummary"] == cbor2.dumps([31, root, 1])
+    assert BLOCKS["GetNames"] == cbor2.dumps([32, 0])
 
 
 @pytest.mark.parametrize("kind", NUMBERS.values())

@@ -20,7 +20,7 @@ VOTE = (1).to_bytes(8) + bytes(4) + b"\x00" + A + B + bytes(64)  # view 0: accep
 STATE = VOTE[:12] + b"\x03" + VOTE[13:]  # checkpoint 1 has root A
 CERTIFICATE = cbor2.dumps([1, B, A, STATE])
 EXAMPLE_OF = {NUMBERS[type(message)]: message for message in EXAMPLES}
-kinds = pytest.mark.parametrize("kind", [*range(21), *range(23, 31)])
+kinds = pytest.mark.parametrize("kind", [*range(21), *range(23, 34)])
 
 
 @kinds

@@ -286,7 +286,7 @@ BAD_NAMES = ["", "-a", "a-", "a b", "a\u200bb", "a\n", "a\x1b[31m", "x" * 33, 7]
         ("markets", "not a Market", [["BTC-USD"]]),
         ("markets", "must be a list", [BTC, "BTC-USD"]),
         ("members", "0 members; .* members=None", [[], {}]),
-        ("members", "not a public key", [[bytes(32)], [KEYS[0][:31]], [KEYS[0].hex()], [7]]),
+        ("members", "not a public key", [[bytes(32)], [KEYS[0][:31]], [KEYS[0].hex()[:63]], [7]]),
         ("members", "each member into a list", [KEYS[0]]),
         ("members", "is not allowed", [{name: KEYS[0]} for name in BAD_NAMES]),
         ("members", "two members have the same key", [{"alice": KEYS[0], "bob": KEYS[0]}]),
@@ -533,3 +533,15 @@ def test_float_between_ticks_rounds_down_for_buy_and_up_for_sell(unit, below, pa
     if below:
         assert market.round_price(value, "buy") == market.ticks_to_price(below)
         assert market.round_quantity(value) == market.lots_to_quantity(below)
+
+
+def test_keys_may_be_given_in_hex() -> None:
+    key, markets = Keypair.from_seed(bytes(32)).peer_id, [Market("TEA")]
+    expected = Genesis("club", markets, [key], witnesses=[key])
+    assert Genesis("club", markets, [key.hex()], witnesses=[key.hex().upper()]) == expected
+    named = Genesis("club", markets, {"ann": f"{key.hex()}\n"}, witnesses=[key])
+    assert (named.network_id, named.names) == (expected.network_id, {key: "ann"})
+    with pytest.raises(InvalidGenesis, match="64 hex digits"):
+        Genesis("club", markets, [key.hex()[:8]])
+    with pytest.raises(InvalidGenesis, match="same key"):
+        Genesis("club", markets, {"ann": key, "bob": key.hex()})

@@ -22,9 +22,11 @@ from support.store_ledgers import block
 
 import gossipbook as gb
 from gossipbook.errors import StoreError, WriteRolledBack
+from gossipbook.identity import Keypair
 from gossipbook.ledger.tree import MAX_BLOCK_BYTES, LedgerBlock
 from gossipbook.log.entry import Entry, encode_run
 from gossipbook.log.fork import ForkProof
+from gossipbook.replica.announced_names import NameClaim
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import NEVER, StoredState, Write
 from gossipbook.storage.interface import LedgerStore, Store
@@ -132,6 +134,15 @@ class StoreSuite:
             await store.write(Write([second], [proof_against(2)], at(5)))
             assert [entry.id for entry in store.stored.entries] == [first.id]
             assert (store.stored.proofs, store.stored.clock_high_water) == ([], 0)
+
+    async def test_latest_name_of_a_key_is_persisted(self, place: Place) -> None:
+        keypair = Keypair.from_seed(bytes(32))
+        claims = [
+            NameClaim.sign(keypair, name, version=version, network_id=bytes(32)).encode()
+            for version, name in enumerate(["ann", "al"])
+        ]
+        await write(place, *[Write(names={keypair.peer_id: claim}) for claim in claims])
+        assert (await load_from(place)).names == {keypair.peer_id: claims[-1]}
 
     async def test_votes_from_field_is_persisted(self, place: Place) -> None:
         for written, stored in ((0, NEVER), (7, 7), (0, 7), (NEVER, NEVER), (1, 1)):

@@ -204,7 +204,7 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
     rows, fields = [], []
     for trade in trades:
         verb = "buys from" if trade.taker_side == "buy" else "sells to"
-        taker, maker = names.order(trade.taker), names.order(trade.maker)
+        taker, maker = names.side(trade.taker), names.side(trade.maker)
         cells = trade.price, trade.quantity, taker, verb, maker, "final" if trade.final else ""
         rows.append((f"{trade.time:%Y-%m-%d %H:%M:%S}", *cells))
         fields.append(names.describe_trade(trade)[1])

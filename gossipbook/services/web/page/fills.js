@@ -94,7 +94,7 @@ function showRow(row, own, peer) {
   row.className = final ? "final" : "";
   what.className = side;
   write(what, `${side === "buy" ? "bought" : "sold"} ${grouped(quantity)} at ${grouped(price)}`);
-  const name = counterparty_name ?? (counterparty === peer.peer_id ? "yourself" : null);
+  const name = counterparty === peer.peer_id ? "you" : counterparty_name;
   write(who, nameOf({ name, peer_id: counterparty }));
   who.title = `${who.textContent}\n${counterparty}`;
   write(when, moment(time));

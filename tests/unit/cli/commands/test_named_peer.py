@@ -331,3 +331,18 @@ def test_numbers_cancel_their_orders_after_a_kill_and_a_lost_store(tmp_path):
         for number in 3, 1, 2:
             cancelled = f"#{number} buy 1 at {number} in TEA: cancelled"
             expect(terminals, "ann", f"cancel {number}", [cancelled])
+
+
+@pytest.mark.long
+def test_name_is_shown_with_its_key_also_after_a_restart_alone(tmp_path):
+    commands = "    ann$ gossipbook peer ann --market TEA --listen 127.0.0.1:7001\n"
+    commands += "    bob$ gossipbook peer bob --market TEA --join 127.0.0.1:7001\n"
+    with prompts_of(with_free_ports(commands), tmp_path) as terminals:
+        expect(terminals, "ann", "buy 100 50", ["#1 buy 100 at 50 in TEA"])
+        expect(terminals, "bob", "wait entries 1", [])
+        ann = f"ann ({gb.Keypair.load('ann.key').peer_id.hex()[:8]})"
+        expect(terminals, "bob", "sell 40 50", [f"#1 sold 40 at 50 to {ann}"])
+        terminals.kill("ann")
+        terminals.type("bob", "quit")
+    export = CliRunner().invoke(gossipbook, ["trades", "bob.db", "--tentative"])
+    assert f",{ann}," in export.stdout

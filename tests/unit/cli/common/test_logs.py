@@ -238,3 +238,11 @@ def test_text_line_shows_member_name_before_peer_id() -> None:
     (handler,) = logging.getLogger("gossipbook").handlers
     line = handler.format(record("a1b2c3d4 is linked; a1b2c3d40 and a1b2c3d5 are not"))
     assert line.endswith(" dave (a1b2c3d4) is linked; a1b2c3d40 and a1b2c3d5 are not")
+
+
+def test_text_line_shows_an_announced_name_once() -> None:
+    ann, eve = gb.PeerId(b"\xaa" * 32), gb.PeerId(b"\xee" * 32)
+    formatter = TextLines()
+    formatter.follow_names(lambda: {ann: "ann (aaaaaaaa)", eve: "aaaaaaaa (eeeeeeee)"})
+    line = formatter.format(record("aaaaaaaa, ann (aaaaaaaa), aaaaaaaa (eeeeeeee)"))
+    assert line.endswith(": ann (aaaaaaaa), ann (aaaaaaaa), aaaaaaaa (eeeeeeee)")

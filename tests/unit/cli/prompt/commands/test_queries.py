@@ -6,6 +6,8 @@ import trio
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, desk, linked
 
+import gossipbook as gb
+
 pytestmark = virtual_time
 
 
@@ -48,3 +50,11 @@ async def test_trades_command_shows_times_and_order_names() -> None:
         (fields,) = answer.fields["trades"]
         assert fields["time"] == "1970-01-01T01:01:01.500+00:00"
         assert (fields["own_side"], fields["price"]) == ("buy", "49.5")
+
+
+async def test_own_key_is_you_in_an_open_network() -> None:
+    async with desk(ALICE, gb.Genesis("open", [gb.Market("TEA")]), name="alice") as alice:
+        await alice.do("sell 4 50")
+        await alice.do("buy 1 50")
+        assert (await alice.output("trades"))[-1].endswith("#2 (you)  buys from  #1 (you)")
+        assert (await alice.output("fills"))[-1].endswith("  you")

@@ -1,0 +1,222 @@
+"""Name exchange: spreads the names that the keys of an open network announce.
+
+A name is no log entry, so it changes no order's number and no root, and waits for no permission to
+sign. ``replica/announced_names.py`` keeps the signed claims, in the order of their arrival. Each
+peer reads that sequence from each link, a page at a time::
+
+    holder                                    reader
+       | -- NameSummary: root, latest serial ---> |   if the roots are equal, that is all
+       | <-- GetNames: after this serial -------- |
+       | -- Names: the next claims -------------> |
+
+A summary goes to a new link, and to all links after a change. It is repeated now and then, which
+repairs any lost message. A peer that holds no name sends none.
+
+Only requested pages are read, and all links take turns under one rate limit. So however many keys
+and links a liar has, it cannot raise the rate at which names are verified, stored or passed on.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from gossipbook.errors import BadSignature
+from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.framework.decoding import read_bytes, read_int, require
+from gossipbook.gossip.framework.interface import LinkId
+from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.gossip.overlay.link import Link, PerLink
+from gossipbook.gossip.overlay.peering import Peering
+from gossipbook.identity import Keypair, short
+from gossipbook.replica.announced_names import NameClaim
+from gossipbook.replica.stored import Write
+from gossipbook.util.encoding import MAX_INTEGER
+from gossipbook.util.limits import TokenBucket
+
+PAGE_CLAIMS = 32
+"""The most claims in one message, which is then still a small frame (``overlay/allowance.py``)."""
+
+PAGES_PER_S = 8
+PAGES_AT_ONCE = 16
+"""The rate limit on our requests, over all links. A full page takes 2 ms to verify."""
+
+ANNOUNCE_US = 500_000
+"""The shortest time between two announcements of changes."""
+
+REPEAT_US = 10_000_000
+"""The shortest time after which a link gets a summary again, although nothing has changed."""
+
+MAX_CORRECTIONS = 4
+"""How often one run outbids another claim of its own key. Two processes with one key and different
+names would otherwise never stop.
+"""
+
+
+class NameSummary(NamedTuple):
+    """The root of the sender's names, and the serial of their latest change."""
+
+    root: bytes
+    serial: int
+
+    def fields(self) -> Iterable[Any]:
+        return self
+
+    @classmethod
+    def read(cls, root: Any, serial: Any) -> "NameSummary":
+        return cls(read_bytes(root, 32), read_int(serial))
+
+
+class GetNames(NamedTuple):
+    """Requests the claims that follow one of the receiver's serials."""
+
+    after: int
+
+
+class Names(NamedTuple):
+    """The sender's claims whose serials are above ``after``, up to and including ``last``."""
+
+    after: int
+    last: int
+    claims: tuple[NameClaim, ...]
+
+    def fields(self) -> Iterable[Any]:
+        return (self.after, self.last, *[claim.encode() for claim in self.claims])
+
+    @classmethod
+    def read(cls, after: Any, last: Any, *claims: Any) -> "Names":
+        require(len(claims) <= PAGE_CLAIMS, f"a message has more than {PAGE_CLAIMS} names")
+        decoded = tuple(NameClaim.decode(read_bytes(claim)) for claim in claims)
+        return cls(read_int(after), read_int(last), decoded)
+
+
+@dataclass(slots=True)
+class _Progress:
+    """How far we have read one link's names, and when it has last had our summary."""
+
+    read_serial: int = 0
+    latest_serial: int = 0
+    is_requested: bool = False
+    logs_at_refusal: int | None = None
+    """How many logs we had when we first had no room for one of its names."""
+    summary_us: int = 0
+
+
+class NameExchange(Component):
+    """Signs this peer's name, and exchanges all names with the links."""
+
+    def __init__(
+        self, context: Context, *, keypair: Keypair, write_queue: WriteQueue, peering: Peering
+    ) -> None:
+        super().__init__(context)
+        self._keypair = keypair
+        self._write_queue = write_queue
+        self._peering = peering
+        self._names = context.replica.announced_names
+        self._own_name: str | None = None
+        self._corrections = 0
+        self._progress = PerLink(lambda _: _Progress())
+        self._turns: dict[LinkId, None] = {}
+        """The links that have a page for us, in the order in which they are asked."""
+        self._pages = TokenBucket(PAGES_PER_S, PAGES_AT_ONCE)
+        self._announce_us = 0
+        self._outbox.add_timer("announce names", self._announce)
+        self._outbox.add_timer("request names", self._request_pages)
+
+    def claim(self, name: str) -> None:
+        """Take a valid name, unless our key has it already."""
+        self._own_name = name
+        held = self._names.claim_of(self._own_id)
+        if held is None or held.text != name:
+            version = 0 if held is None else min(held.version + 1, MAX_INTEGER)
+            network_id = self._replica.genesis.network_id
+            self._keep(NameClaim.sign(self._keypair, name, version=version, network_id=network_id))
+
+    def _keep(self, claim: NameClaim) -> None:
+        self._names.add(claim)
+        self._write_queue.add_write(Write(names={claim.key: claim.encode()}))
+        self._outbox.at("announce names", max(self._outbox.now_us, self._announce_us))
+
+    # ---------------------------------------------------------------- the holder
+
+    def send_summary(self, link: Link) -> None:
+        if self._names.serial:
+            self._progress[link].summary_us = self._outbox.now_us
+            self._outbox.send(link.id, NameSummary(self._names.root, self._names.serial))
+
+    def repeat_summary(self, link: Link) -> None:
+        """Send a summary if it is due. The link's comparisons call this, so no timer is needed."""
+        if (
+            self._names.serial
+            and self._outbox.now_us >= self._progress[link].summary_us + REPEAT_US
+        ):
+            self.send_summary(link)
+
+    def _announce(self) -> None:
+        for link in self._peering.links.values():
+            self._announce_us = self._outbox.now_us + ANNOUNCE_US
+            self.send_summary(link)
+
+    def on_get_names(self, link: Link, request: GetNames) -> None:
+        if page := self._names.after(request.after, PAGE_CLAIMS):
+            self._outbox.send(link.id, Names(request.after, max(page), tuple(page.values())))
+
+    # ---------------------------------------------------------------- the reader
+
+    def on_summary(self, link: Link, summary: NameSummary) -> None:
+        if self._replica.genesis.members is not None:
+            return  # the members of a closed group have their names from the network file
+        progress = self._progress[link]
+        progress.latest_serial = summary.serial
+        if summary.root == self._names.root:
+            progress.read_serial, progress.logs_at_refusal = summary.serial, None
+        elif progress.read_serial >= summary.serial and self._may_have_room(progress):
+            progress.read_serial, progress.logs_at_refusal = 0, None
+        self._queue(link)
+
+    def _may_have_room(self, progress: _Progress) -> bool:
+        """Return whether a key whose name we have refused may have begun a log since."""
+        return progress.logs_at_refusal not in (None, len(self._replica.frontier))
+
+    def _queue(self, link: Link) -> None:
+        progress = self._progress[link]
+        if progress.read_serial < progress.latest_serial and link.id not in self._turns:
+            self._turns = {other: None for other in self._turns if other in self._peering.links}
+            self._turns[link.id] = None
+            self._request_pages()
+
+    def _request_pages(self) -> None:
+        for link_id in list(self._turns):
+            link = self._peering.links.get(link_id)
+            if link and (progress := self._progress[link]).read_serial < progress.latest_serial:
+                if not self._pages.take(1, self._outbox.now_us):
+                    self._outbox.after("request names", 1_000_000 // PAGES_PER_S)
+                    return
+                progress.is_requested = True
+                self._outbox.send(link_id, GetNames(progress.read_serial))
+            del self._turns[link_id]
+
+    def on_names(self, link: Link, page: Names) -> None:
+        """Keep the new claims of a requested page. Raises BadSignature."""
+        progress = self._progress[link]
+        if not progress.is_requested or page.after != progress.read_serial:
+            return
+        progress.is_requested, progress.read_serial = False, page.last
+        self._names.free_places()
+        # An invalid name is no offence: another version of Python may know other characters.
+        for claim in filter(self._names.is_news, page.claims):
+            if not self._names.has_room_for(claim.key):
+                if progress.logs_at_refusal is None:
+                    progress.logs_at_refusal = len(self._replica.frontier)
+                continue
+            if not claim.is_signed(self._replica.genesis.network_id):
+                raise BadSignature(f"the signature of the name of {short(claim.key)} is invalid")
+            self._keep(claim)
+            if claim.key == self._own_id:
+                self._correct_own_name()
+        self._queue(link)
+
+    def _correct_own_name(self) -> None:
+        """Outbid a claim that our key has signed with another store, such as a lost one."""
+        if self._own_name is not None and self._corrections < MAX_CORRECTIONS:
+            self._corrections += 1
+            self.claim(self._own_name)
