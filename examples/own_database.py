@@ -25,6 +25,7 @@ async def main(name: str, address: str, others: list[str]) -> None:
         gb.Genesis("exchange", [gb.Market("TEA", tick_size="0.01", lot_size="0.1")]),
         f"{name}.key",
         store=f"{name}.db",
+        name=name,
         transport=gb.TlsTransport(address),
         bootstrap=others,
     ) as peer:

@@ -19,6 +19,7 @@ async def main(name: str, address: str, others: list[str]) -> None:
         gb.Genesis("exchange", [TEA]),
         f"{name}.key",
         store=f"{name}.db",
+        name=name,
         transport=gb.TlsTransport(address),
         bootstrap=others,
     ) as peer:
