@@ -119,8 +119,8 @@ FURTHER_SEEDS = range(0x10, 0x40)
 """With a second byte in this range, the attackers have further logs, and lie about those of others.
 """
 
-NAME_SEEDS = range(0x68, 0x70)
-"""With a second byte in this range, the attackers also announce names."""
+NAME_SEEDS = (0x67, 0x6F, 0x77, 0xA7, 0xAF, 0xB7)
+"""With one of these second bytes, the attackers also announce names. No seed script has one."""
 
 STEPS = (
     "wait",

@@ -237,3 +237,30 @@ def test_full_page_is_a_small_frame_and_a_longer_one_is_refused():
     assert peer.protocol.is_linked and 32 * (len(longest.encode()) + 2) + 24 <= 8_192
     offer(peer, *[longest] * 33, serial=2)
     assert not peer.protocol.is_linked
+
+
+def test_trader_frees_the_place_that_it_had_taken(monkeypatch):
+    monkeypatch.setattr(announced_names, "MAX_IDLE_NAMES", 1)
+    peer, trader = linked(), TestAuthor(9)
+    offer(peer, NameClaim.sign(trader.keypair, "ann", version=0, network_id=GENESIS.network_id))
+    peer.protocol.replica.add([trader.write(buy(1), hlc=at(1))], local_ms=peer.protocol.local_ms)
+    offer(peer, claim(2), claim(3), serial=2)
+    assert held(peer) == ["ann", "eve"]
+
+
+def test_summary_is_repeated_in_case_it_was_lost():
+    peer = linked()
+    offer(peer, claim(2))
+    comparison, summaries = peer.protocol._anti_entropy.comparison(), []
+    for _ in range(25):
+        peer.now_us += 1_000_000
+        summaries += sent_messages(peer.receive(1, comparison), NameSummary)
+    assert len(summaries) == 2
+
+
+def test_closed_group_requests_no_names(monkeypatch):
+    club = gb.Genesis("club", [gb.Market("TEA")], members=[key(1).peer_id, key(101).peer_id])
+    monkeypatch.setattr("support.protocol_driver.GENESIS", club)
+    peer = linked()
+    offer(peer, claim(101, network_id=club.network_id))
+    assert (held(peer), peer.protocol.is_linked) == ([], True)

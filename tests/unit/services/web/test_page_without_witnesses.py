@@ -152,3 +152,18 @@ def test_page_shows_the_root_and_says_when_books_may_differ(shop: Shop) -> None:
     expect(page.locator("#root code")).to_have_text(shop.root_of(shop.cat))
     expect(notice).to_contain_text("Trades are tentative")
     expect(page.locator("#fills .error")).to_be_empty()
+
+
+def test_fills_show_an_announced_name_with_its_key_and_the_own_key_as_you(browser: Browser) -> None:
+    opening = gb.open_peers(gb.Genesis("open", [gb.Market("TEA")]), 2, name="zoë")
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as (own, other),
+        portal.wrap_async_context_manager(web.serve(own, port=0)) as link,
+    ):
+        portal.call(other.submit, tea("sell", 5, 2))
+        portal.call(gb.wait_until_equal, [own, other])
+        portal.call(own.submit, [tea("buy", 5, 3), tea("sell", 5, 1)])
+        with pages(browser, link) as (page,):
+            counterparties = page.locator("#fills tbody td:nth-child(2)")
+            expect(counterparties).to_have_text(["you", "you", f"zoë ({other.peer_id.hex()[:8]})"])
