@@ -347,3 +347,10 @@ def test_network_file_keeps_patience_even_if_its_lines_are_joined(tmp_path: Path
     genesis.save(path := tmp_path / "club.network")
     path.write_text(path.read_text().replace("\n", " "))
     assert gb.Genesis.load(path).markets == (first, later)
+
+
+def test_funds_may_be_given_by_a_key_in_hex() -> None:
+    key = gb.Keypair.from_seed(bytes(32)).peer_id
+    assert Market("X", funds={key.hex(): Funds(1)}) == Market("X", funds={key: Funds(1)})
+    with pytest.raises(InvalidGenesis, match="a key is given twice"):
+        Market("X", funds={key.hex(): Funds(1), key: Funds(2)})
