@@ -68,7 +68,7 @@ class Harness:
             ByzantinePeer(self.cluster, BYZANTINE),
             ByzantinePeer(self.cluster, NON_WITNESS),
         )
-        self.consensus = self.victim.running.finality.consensus
+        self.consensus = self.victim.running.finality.consensus if witnesses else None
         self.network_id = self.cluster.genesis.network_id
 
     def vote(
