@@ -4,8 +4,6 @@ They are in docs/design/performance.md and bench/measurements.md.
 A row costs two runs in every comparison, so the list omits rows that take long or resemble another.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 The upper row has bytes against time, and the lower one the share of informed peers over time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import cycle
 from math import inf, nan

@@ -5,8 +5,6 @@ so a row that seems worse by over a fifth is repeated with five. If its median i
 worse, the command fails, unless the changelog states the regression.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -8,11 +8,9 @@ peers, never for secrets.
 from collections.abc import Callable, MutableSequence, Sequence
 from hashlib import sha512
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gossipbook.errors import UsageError
-
-T = TypeVar("T")
 
 
 class SeededRandom:
@@ -57,13 +55,13 @@ class SeededRandom:
         """Return True with probability `parts_per_65536` / 65536. Always consumes one draw."""
         return self.bits(16) < parts_per_65536
 
-    def choice(self, items: Sequence[T]) -> T:
+    def choice[T](self, items: Sequence[T]) -> T:
         """Return a uniformly chosen item."""
         if not items:
             raise UsageError("choice() got an empty sequence; give at least one item")
         return items[self.below(len(items))]
 
-    def sample(self, items: Sequence[T], count: int) -> list[T]:
+    def sample[T](self, items: Sequence[T], count: int) -> list[T]:
         """Return `count` items without replacement, in random order; all if there are fewer.
 
         Takes time proportional to `count`.
@@ -83,7 +81,7 @@ class SeededRandom:
             position = self.below(last + 1)
             items[last], items[position] = items[position], items[last]
 
-    def child(self, label: str) -> "SeededRandom":
+    def child(self, label: str) -> SeededRandom:
         """Derive an independent generator from this seed and the label, regardless of prior draws.
 
         One component of a simulation can then draw more numbers without affecting the others.
@@ -91,7 +89,7 @@ class SeededRandom:
         return SeededRandom(self._material + label.encode())
 
 
-def random_subset(items: Sequence[T], size: int, random: SeededRandom) -> list[T]:
+def random_subset[T](items: Sequence[T], size: int, random: SeededRandom) -> list[T]:
     """Return a uniformly chosen subset of up to ``size`` items."""
     if len(items) <= size:
         return list(items)

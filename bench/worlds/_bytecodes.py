@@ -52,7 +52,7 @@ class Meter:
             self._tallies[key] = _Tally(frame)
         frame.f_trace = self._tallies[key].count
         frame.f_trace_lines = False
-        frame.f_trace_opcodes = True  # Python 3.13 ignores this unless f_trace is set
+        frame.f_trace_opcodes = True  # Python ignores this unless f_trace is set
         return frame.f_trace
 
 

@@ -6,8 +6,6 @@ timers can be late, and a peer can fall behind. Each peer has its own core, or s
     wait in the queue -- `input_us` -- the peer handles it -- time for its work -- outputs leave
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field

@@ -15,8 +15,6 @@ Once every node has voted FINAL, the new entries are matched in timestamp order.
 own messages before it sends them, and everything that it has received along with them.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

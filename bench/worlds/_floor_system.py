@@ -1,7 +1,5 @@
 """The loads of ``live`` on the floor (``_floor_node.py``), with one process per node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path

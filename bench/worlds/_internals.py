@@ -4,12 +4,14 @@ Internal modules move between releases. So a harness imports such a name from a 
 in both, although that one does not export it.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, Any, cast
 
 if TYPE_CHECKING:
     from gossipbook.finality.finality import Finality
 
 
-def finality_of(peer: Any) -> "Finality":
+def finality_of(peer: Any) -> Finality:
     """Return what holds the replica and the components of a peer that has witnesses."""
     return cast("Finality", getattr(peer.running, "finality", peer.running))

@@ -1,7 +1,5 @@
 """The workloads and measures of the ``live`` harness, shared by all compared systems."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from time import monotonic
 from typing import Any, NamedTuple

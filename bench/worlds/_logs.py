@@ -1,7 +1,5 @@
 """Synthetic order flow of a busy market, and signed logs that contain it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Members that run `gossipbook start` or `join`, each in a process with a JSON prompt."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Single orders in a simulated cluster that tracks their arrivals."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from random import Random

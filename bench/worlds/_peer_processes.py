@@ -14,8 +14,6 @@ block, or when the parent dies. A peer's key is derived from its name and its st
 in the folder, so both survive a restart. Warnings and tracebacks are written to ``NAME.stderr``.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -2,8 +2,6 @@
 fixed time would always come just before a ping round, or just after one.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 PERIOD_S = 10

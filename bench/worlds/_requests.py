@@ -5,8 +5,6 @@ Times come from ``time.monotonic``, which all processes of a machine share; trio
 per-process offset.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -12,10 +12,8 @@ entries.
 A record is one limit order as 100 bytes of text, because PySyncObj pickles bytes more slowly.
 """
 
-from __future__ import annotations
-
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from hashlib import sha256
 from importlib.util import find_spec
@@ -136,7 +134,8 @@ async def join(_: None, **settings: Any) -> Answer:
 
 async def call_node(_: None, method: str, **arguments: Any) -> Answer:
     """Call a method of this process's node."""
-    return await trio.to_thread.run_sync(partial(getattr(_node, method), **arguments))
+    call: Callable[..., Answer] = getattr(_node, method)
+    return await trio.to_thread.run_sync(partial(call, **arguments))
 
 
 class _Node:

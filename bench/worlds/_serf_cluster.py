@@ -5,8 +5,6 @@ runs with a group id of its own, which nftables translates into its address. The
 IP packets that live nodes send, and drops packets on arrival, so that a sender sees no error.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

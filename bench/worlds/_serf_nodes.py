@@ -4,8 +4,6 @@ An event is a signed limit order in gossipbook, and an unsigned user event in Se
 node when a subscriber has it. Neither system writes to disk.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from itertools import count

@@ -3,8 +3,6 @@
 Both systems play the same story with the same random choices, half a second apart.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

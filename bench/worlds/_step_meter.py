@@ -1,7 +1,5 @@
 """Measures the longest step for which tasks block trio's event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from time import thread_time

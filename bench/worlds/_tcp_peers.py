@@ -4,8 +4,6 @@ All peers listen at 127.0.0.1, and dial each other at 127.0.0.2. That address is
 device, where this program delays or drops each packet, and returns it with its addresses swapped.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import logging

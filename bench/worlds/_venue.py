@@ -5,8 +5,6 @@ near the mid price; the others take slightly more than that quantity, so the boo
 there is nearly one trade per order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path

@@ -4,8 +4,6 @@ Each takes a size and a seed. They use only public names of gossipbook, so that 
 other commits.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The peers form their overlay. Then each author submits one order, all at the sam
 cluster runs until every peer has the same book. There are no witnesses.
 """
 
-from __future__ import annotations
-
 from time import process_time
 from typing import Any
 

@@ -4,8 +4,6 @@ In each round one member goes, and the one that has been away longest returns. A
 random member places an order every few seconds.
 """
 
-from __future__ import annotations
-
 import logging
 from math import inf
 from random import Random
@@ -109,7 +107,7 @@ class _Churn:
         try:
             with trio.fail_after(LIMIT_S):
                 await author.place(order)
-        except (trio.TooSlowError, gb.GossipbookError):
+        except trio.TooSlowError, gb.GossipbookError:
             self.delays_s.append(inf)
         else:
             self.delays_s.append(trio.current_time() - began_s)

@@ -3,8 +3,6 @@
 One guest more than the invitation allows runs the command. Each that gets in buys one lot.
 """
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path

@@ -4,8 +4,6 @@ A sole witness and a guest run in one process, in virtual time. The witness has 
 round has funds by key for twelve members, who each traded in it and left an order to expire.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Awaitable, Callable
 from contextlib import closing

@@ -3,8 +3,6 @@
 With ``tape``, it replays another project's workload; ``_tape.py`` explains how to generate one.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Real peers run in virtual time. A workload takes a size and a meter, and returns
 its variants. The benchmark's meter is CPU time; tests pass one that counts executed lines.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
@@ -119,7 +117,8 @@ async def reads_in_stall(count: int, meter: Meter) -> dict[str, float]:
         await trio.sleep(20)
         await _submit(peer, crossing * (count // 2))
         await _submit(peer, [gb.LimitOrder("RUM", "buy", price=1, quantity=1)] * (count // 10))
-        reads = _final_reads(peer) | {
+        reads: dict[str, Callable[[], object]] = {
+            **_final_reads(peer),
             "funds of another member": partial(peer.available, SYMBOL, other.peer_id, final=True),
             "final commands": partial(peer.commands, "RUM", final=True),
             "order": partial(peer.order, receipts[-1].order_id),

@@ -1,7 +1,5 @@
 """The network of `start` and `join` in the simulator: one witness, and guests that dial it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import log
 from typing import Any

@@ -4,8 +4,6 @@ Simulated peers play the latest ones, which fill the retained history. Older one
 certificates, so those are signed directly. The start is that of a real peer on a SQLite store.
 """
 
-from __future__ import annotations
-
 import gc
 import tempfile
 from contextlib import closing

@@ -4,8 +4,6 @@ From the heal on, the virtual clock advances by each peer's share of the CPU tim
 timeouts act as if each peer had a core of this machine.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from random import Random

@@ -1,7 +1,5 @@
 """Two processes with subscribers trade apart, and then link over TLS on loopback."""
 
-from __future__ import annotations
-
 import multiprocessing
 import time
 from multiprocessing.connection import Connection

@@ -8,8 +8,6 @@ About ``resting`` orders rest at any time. Two operations are then measured seve
   books must be equal.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Time to finality for a server with members behind NAT, compared with a full mesh."""
 
-from __future__ import annotations
-
 from statistics import median
 from typing import Any
 

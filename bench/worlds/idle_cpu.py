@@ -1,7 +1,5 @@
 """The CPU time of idle peers. They are real, and run on a memory network in virtual time."""
 
-from __future__ import annotations
-
 from time import process_time
 from typing import Any
 

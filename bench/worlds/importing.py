@@ -4,8 +4,6 @@ Each try is a new interpreter with cached bytecode. The time up to the first ord
 faster import has only postponed its work.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The size per final trade of ``STORE.ledger``, including SQLite's overhead."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

@@ -10,8 +10,6 @@ All trading peers are members and witnesses. Two loads can run in sequence, and 
 ``_floor_node.py`` describes the floor: the same signatures, syncs and matching, and nothing else.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A join after many keys have written, with real peers in virtual time."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Witness discovery in a large open network, where each witness bootstraps from a random peer."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from random import Random
 from statistics import mean

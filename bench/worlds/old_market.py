@@ -14,8 +14,6 @@ Running peers must end each stage with equal books. A full run takes long, so ea
 measures.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

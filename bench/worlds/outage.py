@@ -1,7 +1,5 @@
 """Long outages of a large network: how soon it recovers, and how often an offline peer dials."""
 
-from __future__ import annotations
-
 from random import Random
 from statistics import mean
 from typing import Any

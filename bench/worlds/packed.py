@@ -3,8 +3,6 @@
 Real peers without witnesses run in virtual time. The garbage collector is off during the reads.
 """
 
-from __future__ import annotations
-
 import gc
 import tempfile
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The simulator harness, with a longer warm-up that puts a run's events at a random phase."""
 
-from __future__ import annotations
-
 from bench.worlds import Measures
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds import simulated

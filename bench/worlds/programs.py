@@ -2,8 +2,6 @@
 schedules.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from hashlib import sha256

@@ -4,8 +4,6 @@ Unlike the simulator's harness, it leaves the orders of ``load.lead_s`` out of t
 a protocol may need them to build its tree or mesh.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

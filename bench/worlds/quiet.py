@@ -1,7 +1,5 @@
 """The frames of a slow market, in an open network or in a class."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Traffic of a server that relays every frame, because all other members are behind NAT."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

@@ -5,8 +5,6 @@ entries of 16 authors. After the start, many tasks submit ``more`` orders, which
 garbage collection.
 """
 
-from __future__ import annotations
-
 import gc
 import shutil
 import tempfile

@@ -5,8 +5,6 @@ twice a second. Each peer has its own core (``_cores.py``), whose ``COSTS`` are 
 ``slowness``. Slow machines are overloaded by fewer commands, which makes a run cheaper.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ namespace that ends with the run. ``_serf_stories.py`` is the program in there. 
 all its measures side by side, because they are too many for the columns of a table.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

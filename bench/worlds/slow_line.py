@@ -1,7 +1,5 @@
 """State sync of a large book by a new peer behind NAT, over a slow link."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

@@ -3,8 +3,6 @@
 Each store is written directly, and opened in virtual time, so that no work leaves this thread.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import tempfile

@@ -4,8 +4,6 @@ Each input of a peer (a frame, a timer, a finished check or write) waits in one 
 the core for a fixed time. So timers are late, which they otherwise never are in the simulator.
 """
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 from typing import Any

@@ -4,8 +4,6 @@ Real peers run on a memory network in virtual time. Only the steps of Ann's peer
 The garbage collector is off, since it would charge her for the objects of all peers.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A mass failure: how soon the survivors have an order that one of them submits at that moment."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -4,8 +4,6 @@ Each run plays several copies of one small network. The real peers (``_tcp_peers
 new network namespace that has no route out. The simulator plays more copies, since they are cheap.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ The peers are simulated. A meter is read only around the work of the peer in que
 benchmark's meter is CPU time; tests pass one that counts executed lines.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from statistics import median

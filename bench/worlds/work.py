@@ -2,8 +2,6 @@
 differ. Unlike CPU time, a count shows a change of 1 % in one run, even on a busy machine.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple

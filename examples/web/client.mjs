@@ -1,4 +1,4 @@
-// Places an order at a peer, and follows its market until the order is final. Node 18 or newer.
+// Places an order at a peer, and follows its market until the order is final. Node.js 26 or newer.
 //
 //     node client.mjs http://127.0.0.1:8080 TOKEN BTC-USD 64000
 

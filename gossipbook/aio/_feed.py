@@ -1,7 +1,5 @@
 """The part of an asyncio subscription that runs in trio's thread."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import (
@@ -11,7 +9,7 @@ from contextlib import (
 )
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 import trio
 
@@ -20,8 +18,7 @@ from gossipbook.peer.subscriptions import Subscription as TrioSubscription
 from gossipbook.peer.subscriptions import has_unread
 from gossipbook.replica.market import Update
 
-T = TypeVar("T")
-Subscribing: TypeAlias = Callable[[], AbstractAsyncContextManager[TrioSubscription[T]]]
+type Subscribing[T] = Callable[[], AbstractAsyncContextManager[TrioSubscription[T]]]
 
 
 class _Deferred(NamedTuple):
@@ -35,7 +32,7 @@ class _Fetched(NamedTuple):
     final_position: int | None
 
 
-class _Feed(Generic[T]):
+class _Feed[T]:
     """The trio side of a subscription. All methods except ``end_soon`` run in trio's thread.
 
     A reader that is cancelled twice does not wait for its call, so calls can overlap. The methods

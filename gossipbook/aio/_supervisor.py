@@ -1,7 +1,5 @@
 """Runs a peer in trio's thread for an asyncio program, and passes its failure to the callers."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import (
@@ -9,7 +7,7 @@ from contextlib import (
 )
 from inspect import isawaitable
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import anyio.from_thread
 import trio
@@ -18,8 +16,6 @@ from gossipbook.errors import PeerClosed, WriteUndecided
 from gossipbook.identity import short
 from gossipbook.peer import peer as on_trio
 from gossipbook.peer.opening import is_stop
-
-T = TypeVar("T")
 
 log = logging.getLogger("gossipbook.peer")
 
@@ -30,7 +26,7 @@ class _Aborted(Exception):
     """
 
 
-class _Supervisor(Generic[T]):
+class _Supervisor[T]:
     """A supervisor that runs the trio task of a peer, or of a list of peers, and passes its failure
     to asyncio callers.
 
@@ -123,7 +119,7 @@ class _Supervisor(Generic[T]):
             try:
                 result = function(peer)
                 return await result if isawaitable(result) else result
-            except (PeerClosed, WriteUndecided, StopAsyncIteration):
+            except PeerClosed, WriteUndecided, StopAsyncIteration:
                 await self._raise_if_failed(watched)  # these may only be symptoms of a failure
                 raise
             finally:

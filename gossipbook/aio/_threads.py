@@ -1,7 +1,5 @@
 """The threads behind the asyncio API: trio's, and the workers that open and close peers."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os
@@ -13,13 +11,11 @@ from contextlib import (
     AbstractContextManager,
     ExitStack,
 )
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import anyio.from_thread
 
 from gossipbook.aio._calls import _ORDINARY_ERRORS
-
-T = TypeVar("T")
 
 
 class _TrioThread(anyio.from_thread.BlockingPortalProvider):
@@ -49,7 +45,7 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=TRIO.abandon)
 
 
-class _BlockingContext(Generic[T]):
+class _BlockingContext[T]:
     """An async wrapper that enters and exits a blocking context manager in a worker thread.
 
     The wrapper is a class, not an async generator. An event loop closes all its generators at once
@@ -80,7 +76,7 @@ class _BlockingContext(Generic[T]):
             await _in_worker(self._stack.__exit__, *error)
 
 
-async def _in_worker(
+async def _in_worker[T](
     function: Callable[..., T], *arguments: Any, on_cancel: Callable[[], None] = lambda: None
 ) -> T:
     """Call a function in a daemon thread, and wait for it to finish even if cancelled.

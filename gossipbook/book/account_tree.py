@@ -8,8 +8,6 @@ An author without trades that has the market's default funds has no leaf. The de
 leaf of the zero key, which nobody can sign for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import itemgetter
 from typing import Protocol

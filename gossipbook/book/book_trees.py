@@ -1,7 +1,5 @@
 """Keeps a book's Merkle trees up to date, by following the undo journal of its engine."""
 
-from __future__ import annotations
-
 from gossipbook.book.digest import BookHasher, MarketDigest, market_digest
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Dump, OrderBook

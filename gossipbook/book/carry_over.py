@@ -102,8 +102,8 @@ class CarryOver(NamedTuple):
 
     @staticmethod
     def of(
-        book: OrderBook, totals: Totals, next_ticket: int, ahead: "EncodedLevels | None" = None
-    ) -> "CarryOver":
+        book: OrderBook, totals: Totals, next_ticket: int, ahead: EncodedLevels | None = None
+    ) -> CarryOver:
         """Build the next engine's initial state from a live book, without modifying the book.
         Raises an exception if the book is corrupt.
         """
@@ -120,7 +120,7 @@ class CarryOver(NamedTuple):
         return CarryOver(totals, next_ticket, book, states, expiries, orders)
 
     @staticmethod
-    def decode(data: bytes) -> "CarryOver":
+    def decode(data: bytes) -> CarryOver:
         """Build the initial state from a market's section of a checkpoint. Raises EncodingError."""
         book = OrderBook()
         if not data:

@@ -111,7 +111,7 @@ class _Changes:
             self._expiries += zip(*columns, strict=True)
             self._places += [_NOWHERE if self._displaced else self._kept_count] * len(records)
 
-    def expiries_shared_with(self, new: "_Changes") -> set[Key]:
+    def expiries_shared_with(self, new: _Changes) -> set[Key]:
         """Return the orders whose expiry has the same record in the `new` branch. If a trade may be
         rolled back, it must also have the same place.
         """

@@ -9,8 +9,6 @@ quantity, so a removal is undone by relinking, provided that all later changes h
 The matching loop unlinks filled orders from the head inline, with the same result as `remove`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TypeAlias, final

@@ -19,8 +19,6 @@ The system's files do not invalidate rows either, such as time zones and certifi
 conda environment. A run that reads any other file is never reused.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

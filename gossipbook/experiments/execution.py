@@ -1,7 +1,5 @@
 """Execution of runs by local threads or by the workers of a Dask cluster, with progress reports."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -5,8 +5,6 @@ an invalid setting, or a function that cannot be imported or does not take its a
 so if a measure's name or type is invalid, and all runs have the same ``play`` and ``measures``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any

@@ -19,7 +19,7 @@ from math import ceil, inf, isfinite, nan
 from pathlib import Path
 from statistics import mean
 from textwrap import fill
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gossipbook.experiments import axes
 from gossipbook.experiments.measures import GOSSIP_ROUNDS, MODELS, REFERENCES
@@ -28,6 +28,9 @@ from gossipbook.experiments.scenario import ScenarioError, canonical
 from gossipbook.experiments.show import View, grouped, is_list
 from gossipbook.experiments.summary import Summary, describe_intervals, pooled, summarize
 from gossipbook.experiments.worlds import tables
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
 
 Part = tuple[View, Sequence[Row]]
 
@@ -53,17 +56,17 @@ class Line(NamedTuple):
     shift_pt: float
 
 
-def save_figure(view: View, rows: Sequence[Row], path: Path | None, *, width_in: float) -> Any:
+def save_figure(view: View, rows: Sequence[Row], path: Path | None, *, width_in: float) -> Figure:
     """Return the figure of one view, and save it as PNG, SVG or PDF if a path is given."""
     return save_drawing(lambda: draw_figure(view, rows, width_in=width_in), path)
 
 
-def save_grid(title: str, parts: Sequence[Part], path: Path | None, *, width_in: float) -> Any:
+def save_grid(title: str, parts: Sequence[Part], path: Path | None, *, width_in: float) -> Figure:
     """Like `save_figure`, with a panel for each part, each ``width_in`` wide."""
     return save_drawing(lambda: draw_grid(title, parts, width_in=width_in), path)
 
 
-def save_drawing(draw: Callable[[], Any], path: Path | None) -> Any:
+def save_drawing(draw: Callable[[], Figure], path: Path | None) -> Figure:
     """Draw a figure in the print style, and save it if a path is given."""
     from matplotlib import style
 

@@ -9,8 +9,6 @@ gets the same copy in that run. A lambda or closure that a module has made is se
 function. It shares the module's objects, but not what a global statement assigns there.
 """
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ matplotlib reads the type of fonts only when it writes a file, and its default i
 publishers refuse. Changing that for the process could spoil a PDF that the user has open.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from io import BytesIO
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Conversion of a scenario that is written in Python to the values that a TOML file has."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -4,8 +4,6 @@
 After parsing, settings are flat: ``link.loss`` is a single key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, is_dataclass, replace

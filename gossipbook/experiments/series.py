@@ -13,8 +13,6 @@ runs are matched by their x values, never by positions in their lists.
   the run's seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import isfinite
 

@@ -4,8 +4,6 @@ No later check knows the type of a parameter or of an event's argument, and the 
 So the scenario's own values decide how a word is read, and unexpected text gets a warning.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each keeps its own row. Runs that measure the machine are never shared: their re
 equal cases are how a user sees by how much.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossipbook.experiments.rows import Run

@@ -2,8 +2,6 @@
 bands in which each group has a tint.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import cycle, groupby
 from textwrap import shorten

@@ -4,8 +4,6 @@ The arrows that bring an entry to a peer are bold and in front, so they form the
 has spread. The more messages of another kind there are, the finer each is drawn.
 """
 
-from __future__ import annotations
-
 from itertools import cycle
 from math import ceil, copysign, inf
 from typing import Any

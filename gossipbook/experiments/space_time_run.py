@@ -8,8 +8,6 @@ faults, and takes each scheduled arrival for a delivery. A message that is sent 
 outage then ends in a cross, although it arrives if the outage is short.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from functools import cached_property
 from math import inf

@@ -15,8 +15,6 @@ travel. The announcement of a later entry of the log counts while its receiver l
 one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice

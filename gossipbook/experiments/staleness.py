@@ -5,8 +5,6 @@ since gone from no loss to 30 %, the figure would claim a result that nobody has
 can happen after ``run --set``. So any difference in what is run gets a note, whatever its cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The samples of one run are correlated, so each run contributes only one value: t
 share. A censored sample is infinite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from math import inf, isnan

@@ -15,6 +15,8 @@ Components register their callbacks when they are constructed, so the order of c
 determines the order of some outputs.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -572,7 +574,7 @@ class Finality:
             max_bytes=backfill_bytes,
         )
 
-    def _build_autopilot(self) -> "Autopilot":
+    def _build_autopilot(self) -> Autopilot:
         # lazy: only volunteers need them
         from gossipbook.finality.autopilot.fitness import Fitness
         from gossipbook.finality.autopilot.pilot import Autopilot

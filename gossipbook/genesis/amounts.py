@@ -140,7 +140,7 @@ def count_of(size: Decimal, value: object) -> int:
     try:
         quotient = _COUNTS.divide(value, size)
         count = int(quotient)
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         return 0
     return count if 0 < count <= MAX_INTEGER and count == quotient else 0
 

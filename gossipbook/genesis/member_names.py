@@ -10,7 +10,7 @@ unassigned code point counts as a letter (``is_member_name``).
 
 import re
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 from unicodedata import category, is_normalized, normalize
 
 from gossipbook.errors import InvalidGenesis
@@ -23,7 +23,6 @@ MAX_MEMBER_NAME_LENGTH: Final = 32
 # No spelling of a name is longer, and normalizing a long run of marks takes quadratic time.
 _MAX_TYPED_LENGTH: Final = 1_024
 
-_Value = TypeVar("_Value")
 
 # A name's shape has one symbol per character: Letter, Mark, Digit, Separator, or ? if unassigned.
 _SYMBOLS: Final = {
@@ -72,9 +71,9 @@ def composed(text: str) -> str:
     return normalize("NFC", text) if may_be_name else text
 
 
-def with_composed_names(by_name: Mapping[str, _Value]) -> dict[str, _Value]:
+def with_composed_names[Value](by_name: Mapping[str, Value]) -> dict[str, Value]:
     """Return a table with its names in NFC. Raises InvalidGenesis if two become the same."""
-    table: dict[str, _Value] = {}
+    table: dict[str, Value] = {}
     for text, value in by_name.items():
         if (name := composed(text)) in table:
             raise InvalidGenesis(

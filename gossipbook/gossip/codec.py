@@ -110,7 +110,7 @@ class Codec:
             message: Message = (
                 kind.read(*items) if hasattr(kind, "read") else kind(*map(read_int, items))
             )
-        except (TypeError, ValueError, AttributeError, StructError, OverflowError):
+        except TypeError, ValueError, AttributeError, StructError, OverflowError:
             raise ProtocolViolation(in_message(kind, "malformed fields")) from None
         except RemoteError as error:
             raise type(error)(in_message(kind, error)) from None

@@ -62,7 +62,7 @@ class NameSummary(NamedTuple):
         return self
 
     @classmethod
-    def read(cls, root: Any, serial: Any) -> "NameSummary":
+    def read(cls, root: Any, serial: Any) -> NameSummary:
         return cls(read_bytes(root, 32), read_int(serial))
 
 
@@ -83,7 +83,7 @@ class Names(NamedTuple):
         return (self.after, self.last, *[claim.encode() for claim in self.claims])
 
     @classmethod
-    def read(cls, after: Any, last: Any, *claims: Any) -> "Names":
+    def read(cls, after: Any, last: Any, *claims: Any) -> Names:
         require(len(claims) <= PAGE_CLAIMS, f"a message has more than {PAGE_CLAIMS} names")
         decoded = tuple(NameClaim.decode(read_bytes(claim)) for claim in claims)
         return cls(read_int(after), read_int(last), decoded)

@@ -94,6 +94,6 @@ class Components:
         self.signing.redial_wait.end_callbacks.append(self.catch_up.schedule_check)
 
     @classmethod
-    def of_equal_peers(cls, setup: Setup) -> "Components":
+    def of_equal_peers(cls, setup: Setup) -> Components:
         context = setup.context(MARKET_CODEC)
         return cls(setup, context, Policy(context), Targets)

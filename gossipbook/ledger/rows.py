@@ -53,7 +53,7 @@ class Rows:
     _packed: Sequence[Any]
 
     @staticmethod
-    def decode(data: bytes) -> "Rows":
+    def decode(data: bytes) -> Rows:
         """Decode the trades of a block. Raises EncodingError."""
         match decode(data, max_size=MAX_ROWS_BYTES):
             case [market, int(first), int(count), bytes(keys), *columns] if (

@@ -62,7 +62,7 @@ class ForkProof:
         return encode([*first, *second])
 
     @classmethod
-    def decode(cls, data: bytes, network_id: bytes) -> "ForkProof":
+    def decode(cls, data: bytes, network_id: bytes) -> ForkProof:
         """Decode a proof and compare its headers. The signatures are not verified: call ``check``
         if the proof is new.
 

@@ -49,7 +49,7 @@ class Page(NamedTuple):
     checksum: int
 
     @staticmethod
-    def before(entry: Entry) -> "Page":
+    def before(entry: Entry) -> Page:
         """Return an empty page that this entry is to begin."""
         page = Page(entry.seq, entry.seq, entry.prev, entry.effective_hlc, 0, b"", 0)
         return page._replace(checksum=page._checksum_of(b""))
@@ -70,7 +70,7 @@ class Page(NamedTuple):
         """The time to decode this page, as a number of small entries."""
         return self.end - self.first + len(self.body) // 1_024
 
-    def with_entries(self, entries: Sequence[Entry]) -> "Page":
+    def with_entries(self, entries: Sequence[Entry]) -> Page:
         """Return this page with the entries that follow it."""
         fields: list[Any] = []
         for entry in entries:

@@ -4,7 +4,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import datetime
-from typing import Generic, TypeVar
 
 from gossipbook.book.events import Event
 from gossipbook.book.reports import BareTrade
@@ -12,10 +11,8 @@ from gossipbook.market_data.exact import exact_sums
 from gossipbook.replica.market import Update, unbuilt_events
 from gossipbook.replica.trade_sums import Forgotten
 
-Change = TypeVar("Change")
 
-
-class Aggregate(ABC, Generic[Change]):
+class Aggregate[Change](ABC):
     """A value derived from the events of one market, independently of their order.
 
     A subclass implements ``add``, ``take_back`` and ``changes``. An event is rolled back only after

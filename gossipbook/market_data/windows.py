@@ -19,7 +19,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Any, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from gossipbook.book.events import Event, Trade
 from gossipbook.book.reports import BareTrade
@@ -86,15 +86,12 @@ class Summary(Protocol):
         """Add the next trade, in merge order."""
 
 
-S = TypeVar("S", bound=Summary)
-
-
 _Identity: TypeAlias = tuple[object, ...]
 _Place: TypeAlias = tuple[datetime, int, _Identity]
 
 
 @dataclass(slots=True)
-class _Window(Generic[S]):
+class _Window[S: Summary]:
     summary: S
     places: list[_Place] = field(default_factory=list)
     trades: list[Trade] = field(default_factory=list)
@@ -135,7 +132,7 @@ class _Window(Generic[S]):
         return next((new for new, old in zip(span, order, strict=True) if new != old), None)
 
 
-class Windows(Aggregate[dict[datetime, S]], Generic[S]):
+class Windows[S: Summary](Aggregate[dict[datetime, S]]):
     """One summary for each time window with trades, keyed by the start of the window.
 
     ``length`` is the duration of a window: a timedelta, seconds, or "30s", "1m", "4h", "1d", "1w".

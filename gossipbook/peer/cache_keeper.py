@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 import trio
 
@@ -38,8 +38,6 @@ from gossipbook.util.threads import in_thread
 if TYPE_CHECKING:
     from gossipbook.storage.sqlite.store import OpenSqliteStore, SqliteStore
 
-
-T = TypeVar("T")
 
 REVIEW_S = 1.0
 """The least interval between two looks at the replica."""
@@ -213,7 +211,7 @@ class CacheKeeper:
         stored = {log.author: log.length for log in self._store.logs()}
         return all(stored.get(author, 0) >= length for author, length in lengths.items())
 
-    async def _pace(self, steps: Iterator[T]) -> list[T]:
+    async def _pace[T](self, steps: Iterator[T]) -> list[T]:
         """Return the results of all steps. While the peer runs, they leave it most of the time."""
         results, began_s = [], trio.current_time()
         for result in steps:

@@ -104,7 +104,7 @@ class Connections:
         protocol: GossipProtocol,
         give: Callable[[interface.Input], None],
         event_log: EventLog,
-        other_releases: "OtherReleases",
+        other_releases: OtherReleases,
     ) -> None:
         self.queue_drops = 0
         """The number of pushed messages that were dropped because a send queue was full."""
@@ -254,7 +254,7 @@ async def _receive(connection: Connection) -> Sequence[bytes]:
     """Receive the next frames. An unexpected exception from the transport ends only this link."""
     try:
         return await connection.receive()
-    except (ConnectionLost, RemoteError):
+    except ConnectionLost, RemoteError:
         raise
     except Exception as error:
         log.exception("the link to %s failed", short(connection.peer_id))

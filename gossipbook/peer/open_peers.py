@@ -1,7 +1,5 @@
 """``open_peers``: several running peers on an in-memory network, for tests and experiments."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack

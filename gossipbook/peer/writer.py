@@ -138,7 +138,7 @@ class Writer:
         if self._problems.record(
             _WRITES_FAIL,
             trio.current_time(),
-            cause=(type(error), condition_of(error)),
+            cause=(type(error).__name__, condition_of(error)),
             persists=lambda: self.commits.distribution().count == commit_count,
         ):
             # Without an underlying error, the store has refused on purpose, as in a test.

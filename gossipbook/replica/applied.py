@@ -11,8 +11,6 @@ have entries that a fork has voided. No frontier describes such books, and the r
 is then hashed with that of the books. So it equals no frontier of other books.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from gossipbook.log.author_log import AuthorLog

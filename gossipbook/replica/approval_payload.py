@@ -62,7 +62,7 @@ class SignedListing:
     """The number of the market revision that this listing replaces; None for a new symbol."""
 
     @staticmethod
-    def of(market: Market, genesis: Genesis) -> "SignedListing":
+    def of(market: Market, genesis: Genesis) -> SignedListing:
         """Return the approval of ``market`` that is based on its revision in ``genesis``."""
         is_listed = genesis.lists(market.symbol)
         return SignedListing(market, genesis.revision_of(market.symbol) if is_listed else None)
@@ -132,7 +132,7 @@ def decode_approval(
         match decode(data, max_size=max_size):
             case [int(tag), *fields] if tag in tags:
                 return _read(tag, fields, data)
-    except (EncodingError, UnicodeDecodeError):
+    except EncodingError, UnicodeDecodeError:
         pass
     return None
 

@@ -62,7 +62,7 @@ def _some(candidates: Iterable[str]) -> str:
 
 
 def _as_edit(method: Callable[..., Any]) -> Any:
-    def edit(names: "LocalNames", /, *arguments: Any, **keywords: Any) -> Any:
+    def edit(names: LocalNames, /, *arguments: Any, **keywords: Any) -> Any:
         try:
             return method(names, *arguments, **keywords)
         finally:

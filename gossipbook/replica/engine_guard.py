@@ -1,11 +1,8 @@
 """Fault recovery: replaces a matching engine that raises an error, as after memory corruption."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from gossipbook.replica.market import CorruptHistory, MarketReplica, Update
-
-T = TypeVar("T")
 
 
 class EngineGuard:
@@ -18,7 +15,7 @@ class EngineGuard:
         """Rebuilds a market whose packed history is corrupt too."""
         self._faults: list[tuple[str, str]] = []
 
-    def run(self, market: MarketReplica, action: Callable[[], T]) -> T:
+    def run[T](self, market: MarketReplica, action: Callable[[], T]) -> T:
         """Return the result of ``action``. If it fails, rebuild the market's engine and retry."""
         try:
             return action()

@@ -36,7 +36,7 @@ class Units(NamedTuple):
     lots: int
 
     @staticmethod
-    def between(old: Market, new: Market) -> "Units":
+    def between(old: Market, new: Market) -> Units:
         """Return the factors that convert ticks and lots from ``old`` to ``new``. Raises UsageError
         if a new tick or lot size does not divide the old one.
         """
@@ -67,7 +67,7 @@ class Revision:
     number: int
     earlier: Mapping[int, Units]
 
-    def followed_by(self, market: Market, number: int) -> "Revision":
+    def followed_by(self, market: Market, number: int) -> Revision:
         """Return the next revision of this symbol."""
         step, earlier = Units.between(self.market, market), self.earlier
         if step != SAME_UNITS:

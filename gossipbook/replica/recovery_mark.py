@@ -73,7 +73,7 @@ class RecoveryMark(NamedTuple):
     """The length that the log must reach, while FETCHING."""
 
     @classmethod
-    def decode(cls, votes_from: int) -> "RecoveryMark | None":
+    def decode(cls, votes_from: int) -> RecoveryMark | None:
         """Return the mark that a stored value stands for, if any."""
         for stage in Stage:
             number = votes_from - cls(stage).encode()

@@ -6,7 +6,7 @@ holds for the number of market revisions at that time, which tells what a listin
 """
 
 from dataclasses import replace
-from typing import Any, SupportsIndex, TypeVar, cast
+from typing import Any, SupportsIndex, cast
 
 
 class Requestable:
@@ -20,10 +20,7 @@ class Requestable:
         return as_requested, (as_requested(self, None), number, revision_count_of(self))
 
 
-Change = TypeVar("Change", bound=Requestable)
-
-
-def as_requested(
+def as_requested[Change: Requestable](
     change: Change, seal_number: int | None, revision_count: int | None = None
 ) -> Change:
     """Return an equal change that answers the request which was pending at this seal."""

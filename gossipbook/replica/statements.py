@@ -26,12 +26,12 @@ class Kind(IntEnum):
     PROPOSED_SUCCESSOR = 3
 
     @property
-    def held(self) -> "Kind":
+    def held(self) -> Kind:
         """The kind with which the statement is repeated once it holds."""
         return _HELD[self]
 
     @property
-    def proposed(self) -> "Kind":
+    def proposed(self) -> Kind:
         """The kind with which the statement is proposed."""
         return _PROPOSED[self.held]
 

@@ -25,8 +25,6 @@ address is dialled in the zone of the interface at which its announcement arrive
 Needs the extra ``lan`` (zeroconf).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence

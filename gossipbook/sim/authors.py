@@ -3,8 +3,6 @@
 Reading a name changes nothing, so a hook that prints messages cannot affect a gossiper's names.
 """
 
-from __future__ import annotations
-
 import re
 
 from gossipbook.identity import PeerId, short

@@ -1,7 +1,5 @@
 """Refuses a gossiper with a method that looks like a callback, but that nothing would call."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator

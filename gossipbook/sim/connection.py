@@ -1,7 +1,5 @@
 """A simulated connection: its two ends, and a model of the link in each direction."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

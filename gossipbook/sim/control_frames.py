@@ -4,8 +4,6 @@ A frame is the byte 0xff, with which no message of the protocol begins, and the 
 number for its kind and its value. Whatever a receiver learns from a message is in those bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Any
 

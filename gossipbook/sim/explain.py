@@ -1,7 +1,5 @@
 """Diagnostics for a simulated cluster that has not converged: lists how its peers differ."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossipbook.genesis import Market

@@ -10,8 +10,6 @@ A gossiper is called only between two steps of its protocol. It does not see the
 fetches: one could overtake a push, and make a protocol such as Plumtree prune a good link.
 """
 
-from __future__ import annotations
-
 import inspect
 import traceback
 import warnings

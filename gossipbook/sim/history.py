@@ -4,8 +4,6 @@ Every ``SentMessage`` refers to its cluster's history. So that a list of message
 cluster alive, the history holds only plain values. Recording never affects the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -3,8 +3,6 @@
 A frame is only decoded when somebody asks. It may be an adversary's, so nothing here raises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 

@@ -21,7 +21,7 @@ class TargetChooser:
     def __init__(self, push_targets: PushTargets) -> None:
         try:
             signature_of(push_targets).bind("sender", "author", "candidates", "random")
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise UsageError(
                 f"push_targets={push_targets!r}; give a function that takes (sender, author, "
                 "candidates, random)"

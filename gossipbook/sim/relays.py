@@ -7,8 +7,6 @@ protocol. A tunnel is thus affected by every fault of either leg or of the relay
     OpenTunnel --dial--> the leg waits, the relay calls --other leg--> handshake --> LinkUp, twice
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What the simulator keeps about the sleeps of a peer's machine."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -4,8 +4,6 @@ The link model has already timed each frame, with its retransmissions. Whether a
 way is known only at that time, so the frames wait here instead of in the scheduler.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """A record of what a simulated peer dates after a sleep, for checks that it used the present."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from gossipbook.finality.finality import Finality

@@ -3,6 +3,8 @@
 It follows a continuation of its network, and refuses any other network.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 from gossipbook.genesis import Genesis
@@ -34,7 +36,7 @@ def migrated(
     following: Genesis,
     *,
     has_certificate: bool = False,
-) -> "NextNetwork":
+) -> NextNetwork:
     """Return what switches a store from the network ``held`` to its continuation ``following``.
     Raises StoreError, as ``finality/continuation/migration.py`` describes.
     """

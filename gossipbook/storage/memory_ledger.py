@@ -20,7 +20,7 @@ class MemoryLedger:
         self._blocks: dict[bytes, LedgerBlock] = {}
         self._size_bytes = 0
 
-    def copy(self) -> "MemoryLedger":
+    def copy(self) -> MemoryLedger:
         """Return an independent copy of the ledger."""
         backup = MemoryLedger(self.max_bytes)
         backup.add(list(self._blocks.values()))

@@ -15,15 +15,13 @@ the network. Such trades spare an order that has lost a fill or may still lose o
 would otherwise make up for the loss before a check could see it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import wraps
 from math import inf
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import trio
 
@@ -56,8 +54,6 @@ HEAD_START_S = 0.05
 """How far a counterparty backdates its order in a race. That is more than the clocks of
 linked peers differ without a fault, and far less than they tolerate.
 """
-
-_T = TypeVar("_T")
 
 
 @asynccontextmanager
@@ -280,8 +276,8 @@ class Counterparties:
         is_free = peer not in self._busy and peer in self._cluster.members
         return is_free and self._host_of(peer).is_awake and peer.can_submit
 
-    def _start_submit(
-        self, submit: Callable[[Peer, _T], Awaitable[None]], peer: Peer, batch: _T
+    def _start_submit[T](
+        self, submit: Callable[[Peer, T], Awaitable[None]], peer: Peer, batch: T
     ) -> None:
         host = self._host_of(peer)
 
@@ -307,7 +303,7 @@ class Counterparties:
         ]
         try:
             receipts = await peer.submit(commands)
-        except (InvalidCommand, UnknownMarket):
+        except InvalidCommand, UnknownMarket:
             raise  # the schedule was drawn for another genesis
         except GossipbookError:
             return  # caused by an injected fault; the timeline records the error
@@ -356,6 +352,6 @@ def _target_of(command: object) -> Target | None:
     return None
 
 
-def _rotated(items: Sequence[_T], first: int) -> list[_T]:
+def _rotated[T](items: Sequence[T], first: int) -> list[T]:
     """Return all items, beginning at index ``first``, which wraps around."""
     return [items[(first + offset) % len(items)] for offset in range(len(items))]

@@ -1,7 +1,5 @@
 """One call of a property test, kept so that it can be repeated with other schedules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from dataclasses import replace

@@ -57,22 +57,18 @@ def _suspend_tracer() -> ExitStack:
     times over, to name lines of the protocol. Debuggers and coverage stay on.
     """
     resume = ExitStack()
-    if sys.version_info >= (3, 12):
-        monitoring = sys.monitoring
-        line = sys.monitoring.events.LINE
-        for tool in range(monitoring.PROFILER_ID + 1, monitoring.OPTIMIZER_ID):  # the unassigned
-            if monitoring.get_tool(tool) is None:
-                continue
-            callback = monitoring.register_callback(tool, line, None)  # the only way to read it
-            if _is_of_hypothesis(callback):
-                resume.callback(monitoring.register_callback, tool, line, callback)
-                resume.callback(monitoring.set_events, tool, monitoring.get_events(tool))
-                monitoring.set_events(tool, 0)
-            else:
-                monitoring.register_callback(tool, line, callback)
-    elif _is_of_hypothesis(sys.gettrace()):
-        resume.callback(sys.settrace, sys.gettrace())
-        sys.settrace(None)
+    monitoring = sys.monitoring
+    line = monitoring.events.LINE
+    for tool in range(monitoring.PROFILER_ID + 1, monitoring.OPTIMIZER_ID):  # the unassigned
+        if monitoring.get_tool(tool) is None:
+            continue
+        callback = monitoring.register_callback(tool, line, None)  # the only way to read it
+        if _is_of_hypothesis(callback):
+            resume.callback(monitoring.register_callback, tool, line, callback)
+            resume.callback(monitoring.set_events, tool, monitoring.get_events(tool))
+            monitoring.set_events(tool, 0)
+        else:
+            monitoring.register_callback(tool, line, callback)
     return resume
 
 

@@ -47,7 +47,7 @@ def opposing_commands(peer: PeerView, target: Target, percent: int) -> list[Comm
         if isinstance(target, LimitOrder | MarketOrder):
             return _provide(peer, market, target, percent)
         return _take(peer, market, target, percent)
-    except (InvalidCommand, UnknownMarket):  # a program's mistake, or a listing that the peer lacks
+    except InvalidCommand, UnknownMarket:  # a program's mistake, or a listing that the peer lacks
         return []
 
 
@@ -65,7 +65,7 @@ def rival_order(peer: PeerView, taker: LimitOrder, percent: int) -> LimitOrder |
         price = market.ticks_to_price(ticks)
         market.price_to_ticks(price)  # raises InvalidCommand
         lots = _covered(peer, market, side, price, _share(market, taker, percent))
-    except (InvalidCommand, UnknownMarket):  # no better price, or a listing that the peer lacks
+    except InvalidCommand, UnknownMarket:  # no better price, or a listing that the peer lacks
         return None
     if lots <= 0:
         return None

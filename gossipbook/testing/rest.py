@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from functools import wraps
 from inspect import iscoroutinefunction, isfunction
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -33,8 +33,6 @@ The slowest is a link's round trip: the median of five pings, which are up to 10
 
 LONGEST_PING_GAP = 1.25
 """The longest time between two ping rounds, relative to ``ping_us``."""
-
-_Class = TypeVar("_Class", bound=type)
 
 
 class Rest:
@@ -148,7 +146,7 @@ class Rest:
             self.end()
 
 
-def faults_end_rest(cluster_class: _Class) -> _Class:
+def faults_end_rest[Class: type](cluster_class: Class) -> Class:
     """Decorate a cluster class that has a ``_rest``: each of its methods that ``FaultTarget``
     declares first ends the rest. So the method of a new fault cannot forget to.
     """

@@ -1,7 +1,5 @@
 """The timeline of a test: faults, orders, events and log lines, each with its time and peer."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

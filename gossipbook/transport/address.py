@@ -8,8 +8,6 @@ reached: ``[fe80::1%eth0]:7000``. A zone means nothing on another machine, so an
 arrives from one takes the zone of the connection that brought it.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from functools import lru_cache
@@ -105,7 +103,7 @@ def dial_address_of(claim: bytes, seen_host: str) -> bytes | None:
     """
     try:
         parsed = parse(claim.decode())
-    except (UsageError, UnicodeDecodeError):
+    except UsageError, UnicodeDecodeError:
         return None
     if parsed.is_wildcard:
         parsed = HostPort(seen_host, parsed.port)
@@ -129,7 +127,7 @@ def localize(address: bytes, scope: str) -> bytes:
     """
     try:
         parsed = parse(address.decode())
-    except (UsageError, UnicodeDecodeError):
+    except UsageError, UnicodeDecodeError:
         return address  # dialling it reports the cause
     if ":" not in parsed.host:
         return address
@@ -144,7 +142,7 @@ def scope_of(address: bytes) -> str:
     """
     try:
         parsed = parse(address.decode())
-    except (UsageError, UnicodeDecodeError):
+    except UsageError, UnicodeDecodeError:
         return PUBLIC
     return LOOPBACK if parsed.is_wildcard else scope_of_host(parsed.host)
 
@@ -176,7 +174,7 @@ def host_of(socket_address: tuple[Any, ...]) -> str:
     try:
         numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
         return parse(f"[{socket.getnameinfo(socket_address, numeric)[0]}]:1").host
-    except (OSError, UnicodeError, UsageError):  # a name that an address cannot contain
+    except OSError, UnicodeError, UsageError:  # a name that an address cannot contain
         return f"{host}%{zone_index}"
 
 

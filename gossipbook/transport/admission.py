@@ -8,8 +8,6 @@ honest peers out by holding connections open.
 Outgoing connections are not counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

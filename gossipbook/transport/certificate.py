@@ -9,8 +9,6 @@ OpenSSL reads keys only from files, so the key is briefly written to a file. On 
 in memory. Elsewhere it is a temporary file that only the current user can read.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile
@@ -80,7 +78,7 @@ def _load(context: ssl.SSLContext, pem: bytes) -> None:
             file.write(pem)
             file.flush()
             return context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-    except (AttributeError, OSError):  # not Linux, or no /proc
+    except AttributeError, OSError:  # not Linux, or no /proc
         pass
     descriptor, path = tempfile.mkstemp(prefix="gossipbook-")  # mode 0600
     try:

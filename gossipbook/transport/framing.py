@@ -4,8 +4,6 @@ The reader accepts the stream in arbitrary pieces and returns complete frames. I
 one incomplete frame of the maximum size, and rejects a longer one as soon as its prefix arrives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 

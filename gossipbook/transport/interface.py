@@ -132,7 +132,7 @@ class Leg(Protocol):
     @property
     def target(self) -> PeerId: ...
 
-    def begin(self, other: "Leg") -> None:
+    def begin(self, other: Leg) -> None:
         """Notify the witness on this half of the tunnel that the other witness has connected."""
 
     async def receive(self) -> Sequence[bytes]:

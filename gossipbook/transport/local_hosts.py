@@ -28,7 +28,7 @@ def is_lost(host: str) -> bool:
         family, _, _, _, address = resolve_number(host, 0)[0]
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.bind(address)
-    except (socket.gaierror, UnicodeError):  # as when the interface of its zone is gone
+    except socket.gaierror, UnicodeError:  # as when the interface of its zone is gone
         return True
     except OSError as error:
         return error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV)
@@ -56,7 +56,7 @@ def lan_host() -> str | None:
         import ifaddr  # optional: only a LAN without a router needs it
 
         hosts = [ip.ip for adapter in ifaddr.get_adapters() for ip in adapter.ips]
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return None
     addresses = [ip_address(host) for host in hosts if isinstance(host, str)]
     ranked = sorted(addresses, key=lambda address: (address.is_loopback, address.is_link_local))

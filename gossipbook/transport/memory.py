@@ -14,8 +14,6 @@ A tunnel is two such connections to a relay, which forwards frames between them.
     send --> LinkModel --> heap of (arrival, frame) --at arrival time--> receive
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

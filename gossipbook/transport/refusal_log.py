@@ -1,7 +1,5 @@
 """Rate-limited logging of refused incoming connections."""
 
-from __future__ import annotations
-
 import logging
 from time import monotonic
 

@@ -1,7 +1,7 @@
 """Inspects a user's function even if its annotations cannot be evaluated.
 
-From Python 3.14 on, an annotation is evaluated when it is first read. It may name what exists only
-for a type checker, so a function that Python calls happily can make ``inspect.signature`` raise.
+An annotation is evaluated when it is first read. It may name what exists only for a type checker,
+so a function that Python calls happily can make ``inspect.signature`` raise.
 """
 
 import inspect

@@ -11,17 +11,14 @@ that stops it. So entering and leaving are protected from it: trio then raises i
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import wraps
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, Self
 
 import trio
 
 from gossipbook.errors import UsageError
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def single_use_context(
+def single_use_context[**P, T](
     function: Callable[P, AsyncIterator[T]],
 ) -> Callable[P, AbstractAsyncContextManager[T]]:
     """Decorate like ``asynccontextmanager``, whose second entry raises a bare AttributeError."""
@@ -88,7 +85,7 @@ def is_error(exception: BaseException | None) -> bool:
     return exception is not None and not isinstance(exception, trio.Cancelled | GeneratorExit)
 
 
-class _SingleUse(AbstractAsyncContextManager[T]):
+class _SingleUse[T](AbstractAsyncContextManager[T]):
     def __init__(self, context: Any) -> None:
         self._context = context
         self._is_used = False

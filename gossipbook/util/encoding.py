@@ -62,7 +62,7 @@ def decode(data: bytes, *, max_size: int) -> Item:
             item, position = _decode_items(data, 1, count, MAX_DEPTH - 1, end)
         else:
             (item,), position = _decode_items(data, 0, 1, MAX_DEPTH, end)
-    except (IndexError, struct_error):
+    except IndexError, struct_error:
         raise EncodingError(f"the {end} bytes end inside an item") from None
     if position != end:
         what = (
@@ -84,7 +84,7 @@ def leading_integer(data: bytes) -> int | None:
             return None
         position = 1 if data[0] < 0x98 else _argument(data, 1, data[0] - 0x98)[1]
         (item,), _ = _decode_items(data, position, 1, 0, len(data))
-    except (EncodingError, IndexError, struct_error):
+    except EncodingError, IndexError, struct_error:
         return None
     return item if isinstance(item, int) else None
 

@@ -127,7 +127,7 @@ class MerkleTree:
         """Iterate over (key, digest) in key order. To edit meanwhile, iterate over a snapshot."""
         return ((leaf.key, leaf.digest) for leaf in _leaves(self._root))
 
-    def snapshot(self) -> "MerkleTree":
+    def snapshot(self) -> MerkleTree:
         """Return an independent copy of the tree, in constant time."""
         copy = MerkleTree(self.key_size_bytes)
         copy._root = self._root
@@ -148,7 +148,7 @@ class MerkleTree:
         """Iterate over (key, digest) for the keys with this prefix, in key order."""
         return ((leaf.key, leaf.digest) for leaf in _leaves(self._below(prefix)))
 
-    def _find(self, key: bytes) -> "_Leaf | None":
+    def _find(self, key: bytes) -> _Leaf | None:
         if len(key) != self.key_size_bytes:
             return None
         node = self._root
@@ -158,7 +158,7 @@ class MerkleTree:
             return node
         return None
 
-    def _below(self, prefix: Nibbles) -> "_Node | None":
+    def _below(self, prefix: Nibbles) -> _Node | None:
         node = self._root
         while type(node) is _Branch and node.depth < len(prefix):
             node = node.child(prefix[node.depth])
@@ -166,10 +166,10 @@ class MerkleTree:
             return None
         return node
 
-    def _replace_leaf(self, path: "list[_Branch]", leaf: "_Leaf") -> None:
+    def _replace_leaf(self, path: list[_Branch], leaf: _Leaf) -> None:
         self._link(self._own(path, 0), leaf.key, leaf)
 
-    def _insert_leaf(self, path: "list[_Branch]", reached: "_Node", leaf: "_Leaf") -> None:
+    def _insert_leaf(self, path: list[_Branch], reached: _Node, leaf: _Leaf) -> None:
         """Insert a leaf for a new key. `path` lists the branches that the search for the key
         visited, and `reached` is the node at which the search stopped.
 
@@ -197,7 +197,7 @@ class MerkleTree:
         )
         self._link(self._own(path, 1), key, branch)
 
-    def _own(self, path: "list[_Branch]", growth: int) -> "_Branch | None":
+    def _own(self, path: list[_Branch], growth: int) -> _Branch | None:
         """Make the branches in `path` writable, by copying those that a snapshot shares.
 
         `path` starts at the root, and is updated in place. Each branch's size changes by `growth`,
@@ -215,7 +215,7 @@ class MerkleTree:
             parent = branch
         return parent
 
-    def _link(self, parent: "_Branch | None", key: bytes, node: "_Node") -> None:
+    def _link(self, parent: _Branch | None, key: bytes, node: _Node) -> None:
         """Attach `node` in the parent's slot for `key`, or as the root if `parent` is None."""
         if parent is None:
             self._root = node
@@ -277,7 +277,7 @@ class _Branch:
         key: bytes,
         depth: int,
         bitmap: int,
-        children: "list[_Node]",
+        children: list[_Node],
         size: int,
         owner: object,
     ) -> None:
@@ -289,16 +289,16 @@ class _Branch:
         self.owner = owner
         self.hash: bytes | None = None
 
-    def copy(self, owner: object) -> "_Branch":
+    def copy(self, owner: object) -> _Branch:
         return _Branch(self.key, self.depth, self.bitmap, self.children.copy(), self.size, owner)
 
-    def child(self, nibble: int) -> "_Node | None":
+    def child(self, nibble: int) -> _Node | None:
         bit = 1 << nibble
         if not self.bitmap & bit:
             return None
         return self.children[(self.bitmap & (bit - 1)).bit_count()]
 
-    def insert(self, nibble: int, node: "_Node") -> None:
+    def insert(self, nibble: int, node: _Node) -> None:
         bit = 1 << nibble
         self.children.insert((self.bitmap & (bit - 1)).bit_count(), node)
         self.bitmap |= bit
@@ -323,7 +323,7 @@ def _first_different_nibble(key: bytes, other: bytes) -> int:
     return (8 * len(key) - unequal_bits.bit_length()) >> 2
 
 
-def _hash(node: "_Node") -> bytes:
+def _hash(node: _Node) -> bytes:
     """Compute and cache the hashes of a node and its unhashed descendants."""
     if type(node) is _Branch:
         joined = b"".join([child.hash or _hash(child) for child in node.children])
@@ -336,7 +336,7 @@ def _hash(node: "_Node") -> bytes:
     return result
 
 
-def _leaves(node: "_Node | None") -> "Iterator[_Leaf]":
+def _leaves(node: _Node | None) -> Iterator[_Leaf]:
     pending = [] if node is None else [node]
     while pending:
         node = pending.pop()

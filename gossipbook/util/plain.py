@@ -11,9 +11,7 @@ from decimal import Decimal
 from functools import wraps
 from operator import index
 from types import NoneType
-from typing import Any, TypeVar, cast
-
-_Function = TypeVar("_Function", bound=Callable[..., object])
+from typing import Any, cast
 
 _UNCHANGED = frozenset({int, str, bool, float, bytes, Decimal, NoneType})
 _NUMPY_KINDS = tuple("biufU")  # bools, numbers and text; a time would become a bare integer
@@ -44,7 +42,7 @@ def plain_integer(value: Any) -> Any:
     return int(value) if type(value) is str and _INTEGER.fullmatch(value) else value
 
 
-def plain_arguments(function: _Function) -> _Function:
+def plain_arguments[Function: Callable[..., object]](function: Function) -> Function:
     """Decorate a function or a class, so that it gets its arguments through ``plain``.
 
     This takes microseconds, so frequent calls use ``plain`` itself.
@@ -58,4 +56,4 @@ def plain_arguments(function: _Function) -> _Function:
         plain_options = {name: plain(value) for name, value in options.items()}
         return function(*plain(arguments), **plain_options)
 
-    return cast(_Function, converting)
+    return cast(Function, converting)

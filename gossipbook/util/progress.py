@@ -2,9 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from typing import TypeAlias, TypeVar
-
-Item = TypeVar("Item")
+from typing import TypeAlias
 
 Report: TypeAlias = Callable[[int], None]
 """Takes the number of items that are done."""
@@ -23,14 +21,16 @@ def stage(
     return nullcontext(lambda _: None) if progress is None else progress(name, total)
 
 
-def tracked(
+def tracked[Item](
     progress: Progress | None, items: Iterable[Item], name: str, total: int
 ) -> Iterable[Item]:
     """Return the items. Iterating over them is a stage of the work."""
     return items if progress is None else _tracked(progress, items, name, total)
 
 
-def _tracked(progress: Progress, items: Iterable[Item], name: str, total: int) -> Iterator[Item]:
+def _tracked[Item](
+    progress: Progress, items: Iterable[Item], name: str, total: int
+) -> Iterator[Item]:
     with progress(name, total) as report:
         for count, item in enumerate(items):
             if count % REPORTED_ITEMS == 0:

@@ -6,17 +6,14 @@ also cover the block. So a task beside the block holds the context, inside a shi
 
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Generic, TypeVar
 
 import trio
 
 from gossipbook.util.contexts import is_error, plain_interrupt
 
-T = TypeVar("T")
-
 
 @asynccontextmanager
-async def shielded(context: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+async def shielded[T](context: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
     """Enter a context so that no outside cancellation reaches its tasks until the block has ended.
 
     As with ``async with``, entering and leaving can be cancelled, a task that fails cancels the
@@ -38,7 +35,7 @@ async def shielded(context: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
         raise holder.failure
 
 
-class _Holder(Generic[T]):
+class _Holder[T]:
     """The task that enters and leaves one context."""
 
     value: T

@@ -5,17 +5,13 @@ hold them all until its peer has closed, so no call of this package may need one
 """
 
 from collections.abc import Callable
-from typing import TypeVar, TypeVarTuple
 
 import trio
 
 from gossipbook.util.clocks import is_virtual_time
 
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
-
-async def in_thread(
+async def in_thread[*Arguments, T](
     function: Callable[[*Arguments], T],
     *arguments: *Arguments,
     abandon_on_cancel: bool = False,

@@ -91,7 +91,7 @@ def _parse(text: str, require_zone: bool) -> datetime:
         raise ValueError(_CAUSES[found.re.pattern].format(found[0]))
     day = match["date"] if "W" in match["date"] else _padded(match["date"].replace("/", "-"))
     clock = _padded(match["clock"] or "0")
-    is_end_of_day = re.fullmatch(r"24[:.,0]*", clock)  # which Python reads only from 3.14 on
+    is_end_of_day = re.fullmatch(r"24[:.,0]*", clock)  # which `time` reads as the same day's start
     clock = ("00" if is_end_of_day else clock) + _padded(match["offset"] or "+0")
     try:
         result = datetime.combine(date.fromisoformat(day), time.fromisoformat(clock))

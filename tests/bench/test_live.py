@@ -1,7 +1,5 @@
 """Tests of the live harnesses' helpers: peer processes, baseline libraries, logs and tapes."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace

@@ -2,8 +2,6 @@
 a clear message.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -22,7 +20,7 @@ from gossipbook.experiments.worlds import _platform
 from gossipbook.experiments.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
-import os, signal, sys, tarfile
+import os, signal, sys
 import trio, filelock  # must detect the real platform first
 for name in ("resource", "fcntl", "pwd", "grp", "termios"):
     sys.modules[name] = None
@@ -30,7 +28,6 @@ for name in ("getuid", "fork", "sysconf", "killpg", "setsid", "register_at_fork"
     delattr(os, name)
 for name in ("SIGKILL", "SIGSTOP", "SIGCONT", "SIGHUP", "SIGALRM"):
     delattr(signal, name)
-del tarfile.TarFile.extractall  # has no filter before Python 3.11.4
 """
 
 

@@ -73,7 +73,7 @@ def main(arguments: list[str] | None = None) -> int:
     return 0 if all(run.is_reached for run in runs) else 1
 
 
-def take_turns(runs: list["Run"], count: int | None, minutes: float | None) -> None:
+def take_turns(runs: list[Run], count: int | None, minutes: float | None) -> None:
     """Give the campaigns equal time, until each has reached ``count`` or ``minutes`` are over."""
     while unfinished := [run for run in runs if count is None or run.done < count]:
         spent_minutes = sum(run.spent_s for run in runs) / 60

@@ -1,7 +1,5 @@
 """A version number determines the formats, and so which peers and files are compatible."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

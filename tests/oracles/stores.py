@@ -1,7 +1,5 @@
 """Invariants of simulated stores, as ``Cluster.on_step`` hooks."""
 
-from __future__ import annotations
-
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId
 from gossipbook.log.ids import LogId

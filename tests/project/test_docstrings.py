@@ -81,7 +81,7 @@ def exists(code: str, file: Path) -> bool:
 def is_importable(name: str) -> bool:
     try:
         pkgutil.resolve_name(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 

@@ -4,8 +4,6 @@ from synchronous code. ``test_aio.py`` tests the asyncio API.
 Trio's clock advances only in ``advance_clock``, so each test controls how long a write takes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import re

@@ -133,7 +133,7 @@ def test_convergence_test_finds_bug_with_nine_of_ten_seeds(
     for draw_seed in range(10):
         try:
             run_convergence_test(CONVERGENCE_TEST, draw_seed=draw_seed)
-        except (AssertionError, gb.NotConverged):
+        except AssertionError, gb.NotConverged:
             continue
         missed.append(draw_seed)
     print(f"missed with the seeds {missed}")

@@ -69,7 +69,7 @@ class TestAuthor:
         self.entries.append(entry)
         return entry
 
-    def branch(self, length: int) -> "TestAuthor":
+    def branch(self, length: int) -> TestAuthor:
         """Return a copy of this author with only its first ``length`` entries."""
         other = TestAuthor.__new__(TestAuthor)
         other.genesis, other.keypair, other.author = self.genesis, self.keypair, self.author
@@ -77,7 +77,7 @@ class TestAuthor:
         other.entries = self.entries[:length]
         return other
 
-    def further(self, number: int, count: int = 0) -> "TestAuthor":
+    def further(self, number: int, count: int = 0) -> TestAuthor:
         """Return the author of an empty further log of this key. Each number names another."""
         other = self.branch(0)
         other.author = further_log(self.keypair.peer_id, count=count, random=number.to_bytes(4))

@@ -5,8 +5,6 @@ The curve has cofactor 8: each point is the sum of a point in the prime-order su
 the eight in ``TORSION``. Verifiers disagree about signatures with a torsion component.
 """
 
-from __future__ import annotations
-
 from hashlib import sha512
 from typing import NamedTuple
 

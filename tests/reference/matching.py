@@ -56,10 +56,10 @@ class Amounts(NamedTuple):
     quantity: Fraction = Fraction(0)
     cash: Fraction = Fraction(0)
 
-    def plus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+    def plus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> Amounts:
         return Amounts(self.quantity + Fraction(quantity), self.cash + Fraction(cash))
 
-    def minus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> "Amounts":
+    def minus(self, quantity: Fraction | Decimal, cash: Fraction | Decimal) -> Amounts:
         return self.plus(-Fraction(quantity), -Fraction(cash))
 
 

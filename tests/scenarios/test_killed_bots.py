@@ -6,8 +6,6 @@ sometimes without the peer's store. Finally, the reference model replays a witne
 all query results and tables are compared with it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, closing

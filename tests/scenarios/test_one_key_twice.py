@@ -4,8 +4,6 @@
 one of the two may sign at any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

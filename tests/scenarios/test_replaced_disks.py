@@ -2,8 +2,6 @@
 signed entries, but its store has no record of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

@@ -6,8 +6,6 @@ longer than its stored copy signs nothing until another peer has confirmed its h
 witnesses that wait has an end, and nothing forks (``test_several_logs.py``).
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ completes. After each run, the test checks the peer itself, another peer, the st
 peer after a restart.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -4,8 +4,6 @@ Each has its own peer and database, from which it resumes after being killed at 
 tea is traded in two markets. ``closing`` is set at the end of the trading day.
 """
 
-from __future__ import annotations
-
 import math
 import pickle
 import sqlite3

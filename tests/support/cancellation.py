@@ -7,19 +7,14 @@ states caused by another task's progress, such as a store that has finished a wr
 caller is notified.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
-
 
 @dataclass
-class Attempt(Generic[T]):
+class Attempt[T]:
     """One run of an operation under ``cancelled_after``."""
 
     was_interrupted: bool
@@ -34,7 +29,7 @@ class Attempt(Generic[T]):
     """The result of ``where`` at the moment of cancellation."""
 
 
-async def cancelled_after(
+async def cancelled_after[T](
     step_count: int,
     operate: Callable[[], Awaitable[T]],
     *,
@@ -66,7 +61,7 @@ async def cancelled_after(
 class _StepCanceller(trio.abc.Instrument):
     """An instrument that cancels a scope after a given number of scheduler steps."""
 
-    def __init__(
+    def __init__[T](
         self,
         step_count: int,
         scope: trio.CancelScope,

@@ -1,7 +1,5 @@
 """A network with frequent checkpoints, for tests of readers across absences and listings."""
 
-from __future__ import annotations
-
 from support.geneses import with_witness_terms
 
 import gossipbook as gb

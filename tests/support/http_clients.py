@@ -1,7 +1,5 @@
 """A served peer, and blocking HTTP and WebSocket clients that expose every header."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import AsyncIterator, Sequence

@@ -2,8 +2,6 @@
 Tests with real stores and released code are in ``tests/compatibility/released/`` and
 ``tests/compatibility/upgrade/``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs notebook cells as ipykernel does: inside an asyncio loop, with top-level ``await``."""
 
-from __future__ import annotations
-
 import ast
 from inspect import isawaitable
 from typing import Any

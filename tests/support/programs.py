@@ -1,7 +1,5 @@
 """Runs Python subprocesses with this checkout and its tests on the import path."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

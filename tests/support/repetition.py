@@ -1,7 +1,5 @@
 """Helpers that divide a test's parameters among ``make test``, ``test-long`` and ``soak-tests``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any
 

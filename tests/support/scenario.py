@@ -1,7 +1,5 @@
 """A small simulated network and a steady order flow, for scenario tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from oracles.judge import watch

@@ -5,8 +5,6 @@
 ``tamper`` edits rows directly, and can write values that violate the schema.
 """
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import tempfile
@@ -31,7 +29,6 @@ from gossipbook.replica.checkpoint import (
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.defensive_mode import leave_defensive_mode
 
 OWNER = TestAuthor(1).author
 PAGE_BYTES = 4096
@@ -243,7 +240,7 @@ def opened(path: Path, *, keep_all: bool = False) -> StoredState:
 def tamper(path: Path, statement: str, *values: object) -> None:
     """Run an SQL statement directly on a store file, with CHECK and NOT NULL constraints off."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
-        leave_defensive_mode(connection)
+        connection.setconfig(sqlite3.SQLITE_DBCONFIG_DEFENSIVE, False)
         connection.execute("PRAGMA ignore_check_constraints = ON")
         schema = connection.execute("SELECT sql, name FROM sqlite_master WHERE sql NOTNULL")
         tables = schema.fetchall()

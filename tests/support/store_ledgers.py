@@ -1,7 +1,5 @@
 """Ledgers with predictable content: trade number n has the quantity n + 1."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from math import isqrt

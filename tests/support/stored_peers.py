@@ -4,8 +4,6 @@ Every peer runs in its own task, so that one can be closed while the others keep
 peer is down, a test may corrupt its store, restore an old backup, or delete it.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ choices (lost messages, gossip targets) differ, so equal results cannot be an ar
 seeds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import isawaitable

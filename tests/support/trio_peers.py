@@ -1,7 +1,5 @@
 """Trio peers for tests: connected peers, and raw connections that exchange protocol frames."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager

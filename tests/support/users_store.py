@@ -2,8 +2,6 @@
 pickle, and reads them all when it is opened.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """An HTTP client for a served peer, for tests of the API's routes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing

@@ -4,8 +4,6 @@
 trades, candles and open orders must equal the peer's.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from decimal import Decimal

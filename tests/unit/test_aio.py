@@ -4,8 +4,6 @@ With the ``clock`` fixture, trio's clock advances only in ``advance_clock``, so 
 how long a write takes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,4 +1,4 @@
-// A market maker that keeps an exact position through crashes. Node 18.11 or newer, no packages.
+// A market maker that keeps an exact position through crashes. Node.js 26 or newer, no packages.
 //
 // In each round it reads its new final fills, computes a bid and an ask around --price, and updates
 // its open orders to match in one batch. It keeps no order state, so a round also recovers from a

@@ -144,12 +144,6 @@ class ToFile(WatchedFileHandler):
     that has moved the folder.
     """
 
-    def emit(self, record: logging.LogRecord) -> None:
-        try:
-            super().emit(record)
-        except OSError:  # which older Pythons raise in whichever task of the peer is logging
-            self.handleError(record)
-
     def handleError(self, record: logging.LogRecord) -> None:
         if isinstance(error := sys.exception(), OSError):
             print_to_stderr(f"the log file {self.baseFilename} cannot be written: {error.strerror}")

@@ -4,15 +4,12 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TypeVar
 
 from rich.console import Console
 from rich.progress import Progress as Bar
 
 from gossipbook.util.progress import Progress, Report
 from gossipbook.util.terminal import is_terminal, unescaped
-
-Item = TypeVar("Item")
 
 
 def progress_bar() -> Bar:
@@ -27,7 +24,7 @@ def progress_bar() -> Bar:
     )
 
 
-def progress(items: Iterable[Item], what: str) -> Iterator[Item]:
+def progress[Item](items: Iterable[Item], what: str) -> Iterator[Item]:
     with progress_bar() as bar:
         yield from bar.track(items, description=what)
 

@@ -139,7 +139,7 @@ def print_answer(answer: Answer, number: int, *, as_json: bool) -> bool:
     return True
 
 
-async def read_lines(descriptor: int) -> AsyncGenerator[str | None, None]:
+async def read_lines(descriptor: int) -> AsyncGenerator[str | None]:
     """Yield the lines of a file descriptor as they arrive, and None for a line that is too long.
 
     A last line without a line break is included. A thread reads with ``os.read``, and is abandoned

@@ -182,7 +182,7 @@ def run_case(
     return report, differences
 
 
-def _warn_of_rejections(case: cases.Case, engine: "CaseEngine") -> list[tuple[int, int, str]]:
+def _warn_of_rejections(case: cases.Case, engine: CaseEngine) -> list[tuple[int, int, str]]:
     """Report the rejected rows on stderr, and return the line, order number and reason of each."""
     commands = [(where, step) for where, step in case.steps if isinstance(step, cases.Command)]
     warnings = Warnings(case.where)
@@ -278,8 +278,10 @@ class CaseEngine:
                     return []
         match line:
             case cases.Limit(tif=tif):
-                what = {"price": line.price, "quantity": line.qty} | BY_NAME[tif].arguments
-                return [gb.LimitOrder(SYMBOL, line.side, **what)]
+                terms = BY_NAME[tif].arguments
+                return [
+                    gb.LimitOrder(SYMBOL, line.side, price=line.price, quantity=line.qty, **terms)
+                ]
             case cases.Market():
                 return [gb.MarketOrder(SYMBOL, line.side, quantity=line.qty)]
         return [gb.CancelOrder(order_id)]  # rejected for the same reason as the amendment

@@ -1,7 +1,5 @@
 """The load of a simulated scenario: random orders at random times."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Literal
 

@@ -4,8 +4,6 @@ Those count the entries that a peer verifies. But one entry can hold the orders 
 and an entry that waits behind a gap in its log is verified again whenever it arrives.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import groupby
 from typing import Any

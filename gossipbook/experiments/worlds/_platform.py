@@ -4,8 +4,6 @@ An unavailable measurement is `ABSENT`. This is NaN, so derived values are NaN t
 row holds null. A harness that cannot run at all raises `Unsupported`.
 """
 
-from __future__ import annotations
-
 import gc
 import re
 import sys
@@ -22,9 +20,7 @@ from gossipbook.identity import Keypair, verify
 ABSENT = nan
 STATUS = Path("/proc/self/status")
 FINE_TICK_S = 0.001
-"""The coarsest usable clock resolution. On Windows, CPU time advances in ticks of 15.6 ms, as does
-the monotonic clock before Python 3.13.
-"""
+"""The coarsest usable clock resolution. On Windows, CPU time advances in ticks of 15.6 ms."""
 
 
 def resident_bytes() -> float:

@@ -27,8 +27,6 @@ there. It is incomplete in three cases:
 - ``measures`` ends the count before the last delivery.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """A record of when each simulated peer was running, so that measures can exclude downtime."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Timing of waits in a simulated cluster, such that an unfinished wait cannot improve a result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Any

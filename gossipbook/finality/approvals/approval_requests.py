@@ -25,7 +25,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias
 
 from gossipbook.errors import UsageError
 from gossipbook.finality.approvals.goals import is_in_effect
@@ -73,8 +73,6 @@ class _Revise(NamedTuple):
 
 _Topic: TypeAlias = MemberChange | Name | Market | _Revise
 """What a request asks for. A ``Market`` has a new symbol."""
-
-Change = TypeVar("Change")
 
 
 @dataclass(slots=True)
@@ -158,7 +156,7 @@ class ApprovalRequests(FinalityComponent):
         """Return whether the change that an answer agrees to has approvals that count now."""
         return self._topic_of(answer) in self._pending()
 
-    def as_of_now(self, change: Change) -> Change | ListMarket:
+    def as_of_now[Change](self, change: Change) -> Change | ListMarket:
         """Return an answer in a form that reverts none of the revisions since its request. Any
         other change is returned as it is.
         """

@@ -48,7 +48,7 @@ class ListingGoal:
     """The number of revisions when the listing was signed."""
 
     @staticmethod
-    def of(market: Market, genesis: Genesis) -> "ListingGoal":
+    def of(market: Market, genesis: Genesis) -> ListingGoal:
         if genesis.lists(market.symbol):
             change = MarketChange.between(genesis.market(market.symbol), market)
         else:

@@ -40,7 +40,7 @@ class OpenChange:
     is_outdated: bool = False
     """Whether the market has been revised since the approval."""
 
-    def give_way_to(self, later: "OpenChange") -> bool:
+    def give_way_to(self, later: OpenChange) -> bool:
         """Give up the terms that a later approval of the same witness sets differently, and return
         whether this change is still open. It is not if ``later`` is its renewal.
         """
@@ -53,7 +53,7 @@ class OpenChange:
             later.superseded.append(given_up)
         return bool(self.change) and not is_renewed
 
-    def _is_renewed_by(self, later: "OpenChange") -> bool:
+    def _is_renewed_by(self, later: OpenChange) -> bool:
         """Return whether ``later`` approves this change again. A renewal may change more terms: a
         halt also removes an opening time that was set in the meantime.
         """

@@ -27,7 +27,7 @@ class Votes(NamedTuple):
         return (pack_votes(self.votes), *self.seals)
 
     @classmethod
-    def read(cls, votes: Any, *seals: Any) -> "Votes":
+    def read(cls, votes: Any, *seals: Any) -> Votes:
         read = unpack_votes(read_bytes(votes))
         require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes per message")
         require(all(vote.kind != STATE for vote in read), "consensus votes, not checkpoint votes")
@@ -44,7 +44,7 @@ class Seals(NamedTuple):
         return [field for pair in self.seals for field in pair]
 
     @classmethod
-    def read(cls, *fields: Any) -> "Seals":
+    def read(cls, *fields: Any) -> Seals:
         require(
             len(fields) % 2 == 0 and 0 < len(fields) <= 2 * SEALS_AT_ONCE,
             f"1 to {SEALS_AT_ONCE} pairs of seal and certificate",
@@ -67,6 +67,6 @@ class GetSeals(NamedTuple):
         return (self.number, int(self.has_lost_votes))
 
     @classmethod
-    def read(cls, number: Any, has_lost_votes: Any) -> "GetSeals":
+    def read(cls, number: Any, has_lost_votes: Any) -> GetSeals:
         require(has_lost_votes in (0, 1), "a flag of 0 or 1")
         return cls(read_int(number), bool(has_lost_votes))

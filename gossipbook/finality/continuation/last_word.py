@@ -68,7 +68,7 @@ class LastWord(NamedTuple):
         """Parse a last word, ignoring white space and surrounding quotes. Raises UsageError."""
         try:
             packed = b64decode("".join(text.split()).strip("\"'`"), validate=True)
-        except (Base64Error, ValueError):
+        except Base64Error, ValueError:
             packed = b""
         if len(packed) != _WORD.size:
             raise UsageError(

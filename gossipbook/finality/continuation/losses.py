@@ -30,7 +30,7 @@ class Losses:
     """The number of tentative trades that closing seals of another store may have rolled back."""
 
     @staticmethod
-    def of(replica: Replica, *, first_seal: int) -> "Losses":
+    def of(replica: Replica, *, first_seal: int) -> Losses:
         """Return the losses of a replica of the old network, after any closing seals."""
         heads = {
             author: replica.head(author)

@@ -123,7 +123,7 @@ def _covered(seal: Seal, replica: Replica) -> Iterator[Entry]:
         yield from islice(replica.logs[author].stream(), length)
 
 
-def packed_markets(replica: Replica, *, is_sealed: bool) -> list["PackedMarket"]:
+def packed_markets(replica: Replica, *, is_sealed: bool) -> list[PackedMarket]:
     """Return the markets of a replica that packs, for a summary of its history."""
     markets = []
     for market in replica.genesis.markets:

@@ -13,7 +13,7 @@ data, calls the target of a waiting leg, and removes a leg that has closed or re
 """
 
 from abc import ABC, abstractmethod
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from gossipbook.finality.overlay.tunnels import Tunnels
 from gossipbook.gossip.framework.config import GossipConfig
@@ -50,10 +50,7 @@ class JunctionLeg(ABC):
         """Close the connection. The junction calls this once, when it removes the leg."""
 
 
-LegT = TypeVar("LegT", bound=JunctionLeg)
-
-
-class Junction(Generic[LegT]):
+class Junction[LegT: JunctionLeg]:
     """The legs at one relay, waiting or paired."""
 
     def __init__(self, tunnels: Tunnels, config: GossipConfig) -> None:

@@ -101,9 +101,7 @@ class Seeking(NamedTuple):
         return (self.witness, self.time_ms, self.signature, self.address, *relay_fields)
 
     @classmethod
-    def read(
-        cls, witness: Any, time_ms: Any, signature: Any, address: Any, *rest: Any
-    ) -> "Seeking":
+    def read(cls, witness: Any, time_ms: Any, signature: Any, address: Any, *rest: Any) -> Seeking:
         require(
             len(rest) % 2 == 0 and len(rest) <= 2 * MAX_RELAYS,
             f"Seeking must have at most {MAX_RELAYS} pairs of relay key and address",
@@ -130,7 +128,7 @@ class TunnelCall(NamedTuple):
     caller: PeerId
 
     @classmethod
-    def read(cls, caller: Any) -> "TunnelCall":
+    def read(cls, caller: Any) -> TunnelCall:
         return cls(read_peer_id(caller))
 
 

@@ -13,7 +13,7 @@ network without witnesses has this kind of history only while a continuation end
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, TypeGuard, TypeVar
+from typing import NamedTuple, TypeGuard
 
 from gossipbook.book.accounts import AuthorTotals
 from gossipbook.book.events import Cancelled, Event, OrderStatus, net_change
@@ -39,8 +39,6 @@ INDEX_BATCH_COMMANDS = 128
 """The number of final commands per batch in which a market updates its trade totals and its index
 of this peer's orders. A checkpoint processes any incomplete batch.
 """
-
-T = TypeVar("T")
 
 
 class Retired(NamedTuple):
@@ -306,7 +304,7 @@ class CheckpointedHistory(MarketHistory):
             cached.funds_ms = final_ms
         return cached.funds_of(author)
 
-    def _read_final(self, read: Callable[[MatchingEngine], T]) -> T:
+    def _read_final[T](self, read: Callable[[MatchingEngine], T]) -> T:
         """Like ``as_sealed``, but without a replay while nothing is final, as without witnesses."""
         live = self.live
         return live.as_sealed(read) if live.final_count else read(live.new_engine())

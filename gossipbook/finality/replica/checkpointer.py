@@ -101,7 +101,7 @@ class _Interval(NamedTuple):
     """What the later one takes of ``HANDOVER_BUDGET_BYTES``; 0 unless it is a handover."""
 
     @staticmethod
-    def until(checkpoint: Checkpoint, length: int) -> "_Interval":
+    def until(checkpoint: Checkpoint, length: int) -> _Interval:
         if checkpoint.witnesses == checkpoint.signers:
             return _Interval(length, 0)
         size_bytes = sum(PART_OVERHEAD_BYTES + len(part) for part in checkpoint.parts)

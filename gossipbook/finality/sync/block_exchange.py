@@ -61,7 +61,7 @@ class GetBlock(NamedTuple):
     id: bytes
 
     @classmethod
-    def read(cls, id: Any) -> "GetBlock":
+    def read(cls, id: Any) -> GetBlock:
         return cls(read_bytes(id, 32))
 
 
@@ -72,7 +72,7 @@ class Block(NamedTuple):
     data: bytes
 
     @classmethod
-    def read(cls, id: Any, data: Any) -> "Block":
+    def read(cls, id: Any, data: Any) -> Block:
         require(
             len(read_bytes(data)) <= MAX_BLOCK_BYTES,
             f"a ledger block must have at most {MAX_BLOCK_BYTES} bytes",

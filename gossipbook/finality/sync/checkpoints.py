@@ -79,7 +79,7 @@ class StateVotes(NamedTuple):
         return (pack_votes(self.votes),)
 
     @classmethod
-    def read(cls, votes: Any) -> "StateVotes":
+    def read(cls, votes: Any) -> StateVotes:
         read = unpack_votes(read_bytes(votes))
         require(
             0 < len(read) <= MAX_STATE_VOTES, f"StateVotes must have 1 to {MAX_STATE_VOTES} votes"

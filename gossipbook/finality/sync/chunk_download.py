@@ -64,7 +64,7 @@ class ChunkDownload:
         now_us: int,
         *,
         requests_per_s: int,
-        before: "ChunkDownload | None" = None,
+        before: ChunkDownload | None = None,
     ) -> None:
         self.certificate = certificate
         self.progress_us = now_us

@@ -97,7 +97,7 @@ class Handovers(NamedTuple):
         return (self.contents, *[certificate.encode() for certificate in self.certificates])
 
     @classmethod
-    def read(cls, contents: Any, *certificates: Any) -> "Handovers":
+    def read(cls, contents: Any, *certificates: Any) -> Handovers:
         require(len(certificates) > 0, "Handovers must have at least one checkpoint")
         chain = (CheckpointCertificate.decode(read_bytes(encoded)) for encoded in certificates)
         return cls(read_bytes(contents), tuple(chain))
@@ -118,7 +118,7 @@ class Chunk(NamedTuple):
     data: bytes
 
     @classmethod
-    def read(cls, number: Any, place: Any, data: Any) -> "Chunk":
+    def read(cls, number: Any, place: Any, data: Any) -> Chunk:
         require(
             len(read_bytes(data)) <= CHUNK_BYTES, f"a chunk must have at most {CHUNK_BYTES} bytes"
         )

@@ -63,7 +63,7 @@ class GetSums(NamedTuple):
     place: int
 
     @classmethod
-    def read(cls, number: Any, digest: Any, place: Any) -> "GetSums":
+    def read(cls, number: Any, digest: Any, place: Any) -> GetSums:
         return cls(read_int(number), read_bytes(digest, 32), read_int(place))
 
 
@@ -76,7 +76,7 @@ class SumsPart(NamedTuple):
     data: bytes
 
     @classmethod
-    def read(cls, digest: Any, place: Any, count: Any, data: Any) -> "SumsPart":
+    def read(cls, digest: Any, place: Any, count: Any, data: Any) -> SumsPart:
         require(
             len(read_bytes(data)) <= PART_BYTES, f"SumsPart must have at most {PART_BYTES} bytes"
         )

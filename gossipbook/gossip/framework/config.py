@@ -343,6 +343,6 @@ def _as_int(value: object, *, may_round: bool) -> int | None:
         return None
     try:
         whole = round(value)
-    except (ValueError, OverflowError):  # NaN or infinity
+    except ValueError, OverflowError:  # NaN or infinity
         return None
     return int(whole) if may_round or whole == value else None

@@ -5,7 +5,7 @@
 
 from collections.abc import Callable
 from dataclasses import InitVar, dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import PUBLIC, Address, LinkId
@@ -29,7 +29,6 @@ ends the request, that is enough for a median round trip.
 QUEUED_US = 100_000
 """A round trip that exceeds twice the shortest by this much shows a queue, and not jitter."""
 
-State = TypeVar("State")
 
 DECODED_ENTRIES_PER_S = 50_000
 """The packed entries that one link may have decoded. That takes about a third of a core, and a
@@ -211,7 +210,7 @@ class Link:
     """Until this time, we want both ends to ping in every interval."""
     _ping_us: int = field(init=False, repr=False)
     _allowance: Allowance = field(default_factory=Allowance, init=False, repr=False)
-    states: "dict[PerLink[Any], Any]" = field(default_factory=dict, repr=False)
+    states: dict[PerLink[Any], Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self, config: GossipConfig) -> None:
         self.heard_us = self.opened_us
@@ -278,7 +277,7 @@ class Link:
         return self.logs.get(author, NO_LOG).presumed
 
 
-class PerLink(Generic[State]):
+class PerLink[State]:
     """One protocol component's state for each link. The state is stored on the ``Link`` object, and
     is therefore freed when the link is.
     """

@@ -37,7 +37,7 @@ class Peers(NamedTuple):
         return [field for peer in self.peers for field in peer]
 
     @classmethod
-    def read(cls, *fields: Any) -> "Peers":
+    def read(cls, *fields: Any) -> Peers:
         require(
             len(fields) % 2 == 0 and len(fields) <= 2 * MAX_PEERS,
             f"Peers must have at most {MAX_PEERS} pairs of id and address",

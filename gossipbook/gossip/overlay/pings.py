@@ -62,7 +62,7 @@ class Pong(NamedTuple):
     """The time that a trusted peer offers beside its machine's clock."""
 
     @classmethod
-    def read(cls, token: Any, wall_us: Any, offer_us: Any) -> "Pong":
+    def read(cls, token: Any, wall_us: Any, offer_us: Any) -> Pong:
         return cls(read_int(token), read_int(wall_us), read_int(offer_us))
 
 

@@ -28,13 +28,13 @@ class RemoteLog(NamedTuple):
     is_discarded: bool
     """Whether we have stopped asking for further entries, because it failed to deliver them."""
 
-    def presuming(self, length: int) -> "RemoteLog":
+    def presuming(self, length: int) -> RemoteLog:
         """Return the record once the peer probably holds at least ``length`` entries."""
         if length <= self.presumed:
             return self
         return remote_log(self.reported, length, self.is_discarded)
 
-    def discarding(self, own_length: int) -> "RemoteLog":
+    def discarding(self, own_length: int) -> RemoteLog:
         """Return the record without the claim to any entries beyond our own copy."""
         return remote_log(min(self.reported, own_length), own_length, is_discarded=True)
 

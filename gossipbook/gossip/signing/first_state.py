@@ -254,7 +254,7 @@ class EarlierRuns(NamedTuple):
     """Any run may have: it can link, and stop, before it has stored anything about that."""
 
     @classmethod
-    def of(cls, stored: StoredState) -> "EarlierRuns":
+    def of(cls, stored: StoredState) -> EarlierRuns:
         mark = RecoveryMark.decode(stored.votes_from)
         return cls() if mark is None or mark == CONFIRMED else cls(mark, may_have_linked=True)
 

@@ -149,7 +149,7 @@ class YourHead(NamedTuple):
         return (heads, self.entry_count) if self.entry_count else (heads,)
 
     @classmethod
-    def read(cls, packed: Any, entry_count: Any = None) -> "YourHead":
+    def read(cls, packed: Any, entry_count: Any = None) -> YourHead:
         heads = tuple(unpack_heads(read_bytes(packed)))
         require(0 < len(heads) <= 1 + MAX_FURTHER_HEADS, f"1 to {1 + MAX_FURTHER_HEADS} heads")
         if entry_count is None:

@@ -3,6 +3,8 @@
 Trio peers, simulated peers and stored peers share it. No method waits.
 """
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from dataclasses import replace
 from fractions import Fraction
@@ -40,7 +42,7 @@ if TYPE_CHECKING:
 class FinalView:
     """The reads of one peer in a network with witnesses. It has no state of its own."""
 
-    def __init__(self, peer: "PeerView") -> None:
+    def __init__(self, peer: PeerView) -> None:
         self._peer = peer
 
     @property
@@ -99,7 +101,7 @@ class FinalView:
         reading.page.unresolved = self._peer.replica.unstated_keys()
         return reading
 
-    def to_place(self, order: "Order | Sequence[Order]") -> "list[Order]":
+    def to_place(self, order: Order | Sequence[Order]) -> list[Order]:
         """Return the argument of ``place`` as a list of orders. Raises UsageError for a command
         that is not a limit or market order.
         """

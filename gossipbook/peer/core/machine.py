@@ -21,6 +21,8 @@ Any message may be lost. Push is best-effort, and anti-entropy never stops, so e
 receives every valid entry (``docs/design/core.md``).
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 

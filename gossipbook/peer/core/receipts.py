@@ -39,11 +39,11 @@ class Receipt:
             return text
         return f"{text}, to change order {label_of(self.order_id)}"
 
-    def __reduce__(self) -> tuple[type["Receipt"], tuple[object, ...]]:
+    def __reduce__(self) -> tuple[type[Receipt], tuple[object, ...]]:
         seen_by = _AsItWas(self.seen_by())
         return Receipt, (self.command_id, self.order_id, self.entry_id, seen_by)
 
-    def __deepcopy__(self, _: object) -> "Receipt":
+    def __deepcopy__(self, _: object) -> Receipt:
         return self
 
 

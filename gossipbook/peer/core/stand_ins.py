@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache
+from typing import Any
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Funds, Genesis, Market
@@ -134,4 +135,5 @@ def _with_keys(market: Market, substitutes: Mapping[PeerId, PeerId]) -> Market:
     if not market.funds:
         return market
     funds = {key and substitutes.get(key, key): row for key, row in market.funds.items()}
-    return Market(**given_arguments(market) | {"funds": funds})
+    arguments: dict[str, Any] = given_arguments(market) | {"funds": funds}
+    return Market(**arguments)

@@ -6,6 +6,8 @@ that are held back or wait for a deep replay. No method waits. ``peer/core/final
 reads that only a network with witnesses needs.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
@@ -285,17 +287,17 @@ class PeerView:
         return self.replica.level
 
     @cached_property
-    def _final_view(self) -> "FinalView":
+    def _final_view(self) -> FinalView:
         """The reads that need witnesses. Use it only in a network that has some."""
         # lazy: a running peer with witnesses has imported it at its opening
         from gossipbook.peer.core.final_view import FinalView
 
         return FinalView(self)
 
-    def _own_approvals(self) -> "OwnApprovals":
+    def _own_approvals(self) -> OwnApprovals:
         return self._final_view.finality.own_approvals
 
-    def _approval(self, change: "Approvable", *, force: bool) -> bytes:
+    def _approval(self, change: Approvable, *, force: bool) -> bytes:
         """Return ``encode_approval`` of a change, for the current books. Raises NoFinality too."""
         self._require_witnesses("approve")
         return self._final_view.approval(change, force=force)

@@ -25,6 +25,8 @@ change of seats. Without a seat, the call first catches up, and always waits, si
 until then.
 """
 
+from __future__ import annotations
+
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
@@ -381,7 +383,7 @@ class ApproveCall:
 
 async def sign_approval(
     driver: Driver, change: object, approval: bytes, goal: Goal | None = None
-) -> "Intent | None":
+) -> Intent | None:
     """Sign a user's approval or withdrawal. Return the intent that the autopilot pursues for it."""
     autopilot = finality_of(driver).autopilot
     if autopilot is None:

@@ -43,7 +43,7 @@ class Invitation:
         return f"gossipbook join {quoted} --as {name or ANY_NAME}"
 
     @classmethod
-    def parse(cls, text: str) -> "Invitation":
+    def parse(cls, text: str) -> Invitation:
         """Parse the result of ``text`` or ``command``, as it is pasted from a mail or chat. Raises
         UsageError, whose message omits the secret.
         """

@@ -5,6 +5,8 @@ For a valid secret it signs what its operator would with `admit KEY as NAME no-w
 guest repeats its request until it is a member, and only then gets the network file.
 """
 
+from __future__ import annotations
+
 import logging
 import re
 from datetime import datetime, timedelta

@@ -60,7 +60,7 @@ class Stop:
         self._forwarder = forwarder
 
     @cached_property
-    def _budget(self) -> "StopBudget":
+    def _budget(self) -> StopBudget:
         """The time for stopping, which runs from its first use."""
         is_volunteer = self._finality.autopilot is not None
         return StopBudget(is_limited=is_volunteer, links=lambda: self._driver.protocol.links)

@@ -73,7 +73,7 @@ async def _come_back(member: Member, invitation: Invitation) -> Member:
     try:
         with trio.fail_after(INVITER_S):
             reply = await _ask(invitation, member.keypair, network_id=member.genesis.network_id)
-    except (Unreachable, ConnectionLost, OtherRelease, trio.TooSlowError):
+    except Unreachable, ConnectionLost, OtherRelease, trio.TooSlowError:
         return member
     except RemoteError:
         return replace(member, has_met_stranger=True)

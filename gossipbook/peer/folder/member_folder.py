@@ -43,7 +43,7 @@ class MemberFolder:
     path: Path
 
     @classmethod
-    def find(cls, path: Path) -> "MemberFolder":
+    def find(cls, path: Path) -> MemberFolder:
         """Return the folder that is named after its member. Names ignore case, so a member's folder
         in another spelling is preferred to a new one. Raises UsageError if there are several.
         """

@@ -63,7 +63,7 @@ class Member:
     @classmethod
     async def load(
         cls, folder: MemberFolder, invitation: Invitation | None = None, *, is_key_new: bool = False
-    ) -> "Member":
+    ) -> Member:
         """Read a folder. Raises UsageError if it is missing or incomplete, and StoreError."""
         member = await in_thread(_load, folder, invitation)
         return replace(member, evidence=FolderEvidence(FolderState.NEW)) if is_key_new else member

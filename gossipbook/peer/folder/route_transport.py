@@ -124,7 +124,7 @@ class _MovingListener:
     def _listen(self, host: str, port: int) -> bool:
         try:
             sockets = listen_at(resolve_number(host, port), port, backlog=BACKLOG)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return False
         listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(raw)) for raw in sockets]
         scope = trio.CancelScope()

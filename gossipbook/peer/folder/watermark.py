@@ -53,7 +53,7 @@ class Watermark:
     """Whether the member has never been the sole witness."""
 
     @classmethod
-    def read(cls, folder: MemberFolder) -> "Watermark":
+    def read(cls, folder: MemberFolder) -> Watermark:
         """Read the file. If it was itself restored, only its lower bounds count."""
         try:
             fields, status = json.loads(folder.watermark.read_bytes()), folder.watermark.stat()
@@ -62,7 +62,7 @@ class Watermark:
             bounds = int(fields["log_length"]), int(fields["seal_number"])
             is_guest = fields.get("is_guest") is True  # up to 0.15, a guest had no watermark
             return cls(key_times, fields["store_times"], *bounds, is_guest)
-        except (FileNotFoundError, ValueError, TypeError, KeyError):
+        except FileNotFoundError, ValueError, TypeError, KeyError:
             return cls(is_guest=True)
 
     def write(self, folder: MemberFolder) -> None:
@@ -116,7 +116,7 @@ def mark_running(folder: MemberFolder) -> None:
         _set_store_times(folder, None)
 
 
-def mark_stopped(folder: MemberFolder, progress: "Progress | None" = None) -> None:
+def mark_stopped(folder: MemberFolder, progress: Progress | None = None) -> None:
     """Record the peer's last progress, and the times of the store that it has closed, unless
     another peer has opened it.
     """
@@ -150,7 +150,7 @@ class Progress(NamedTuple):
     seal_number: int
 
     @classmethod
-    def of(cls, protocol: GossipProtocol) -> "Progress":
+    def of(cls, protocol: GossipProtocol) -> Progress:
         finality, published = protocol.finality, protocol.published.extent
         is_complete = protocol.own.is_recovered
         if finality is None:  # a folder that was put together by hand

@@ -65,7 +65,7 @@ class Backlog:
         self.voids[author] = min(key, self.voids.get(author, key))
         self.mark = min(self.mark or key, key)
 
-    def emptied(self) -> "Backlog":
+    def emptied(self) -> Backlog:
         return Backlog(self.chunk_size)
 
 

@@ -51,7 +51,7 @@ class CallIndex:
         self.segment_count -= 1
         return len(hashes)
 
-    def copy(self) -> "CallIndex":
+    def copy(self) -> CallIndex:
         other = CallIndex()
         other.segment_count, other._buckets = self.segment_count, {**self._buckets}
         return other

@@ -41,7 +41,7 @@ class PackedCalls:
                 yield self._numbers[at // _ID_BYTES]
             end = at + _ID_BYTES - 1
 
-    def copy(self) -> "PackedCalls":
+    def copy(self) -> PackedCalls:
         return deepcopy(self)
 
     def fields(self) -> tuple[int, bytes, bytes, int]:
@@ -49,7 +49,7 @@ class PackedCalls:
         return self.highest_id, bytes(self._ids), bytes(self._numbers), self._checksum
 
     @staticmethod
-    def of_fields(fields: Sequence[object]) -> "PackedCalls":
+    def of_fields(fields: Sequence[object]) -> PackedCalls:
         """Return the index with these ``fields``. Raises EncodingError."""
         calls = PackedCalls()
         match fields:

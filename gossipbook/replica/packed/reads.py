@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import wraps
 from itertools import islice
 from operator import attrgetter
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from gossipbook.book.events import Event, OrderStatus, Trade
 from gossipbook.book.export import status_of_closed
@@ -21,20 +21,17 @@ from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.unbuilt import bare_trades_in
 from gossipbook.replica.retained import RetainedHistory
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 Repair = Callable[[MarketReplica, Exception], None]
 """Rebuilds a market from the logs, after this error."""
 
 
-def _repairing(
-    read: Callable[Concatenate["PackedReads", P], T],
-) -> Callable[Concatenate["PackedReads", P], T]:
+def _repairing[**P, T](
+    read: Callable[Concatenate[PackedReads, P], T],
+) -> Callable[Concatenate[PackedReads, P], T]:
     """Make a read repair the market if it finds a segment corrupt, and then try again."""
 
     @wraps(read)
-    def repairing(reads: "PackedReads", /, *arguments: P.args, **options: P.kwargs) -> T:
+    def repairing(reads: PackedReads, /, *arguments: P.args, **options: P.kwargs) -> T:
         try:
             return read(reads, *arguments, **options)
         except CorruptHistory as error:

@@ -155,7 +155,7 @@ class Segment:
     @staticmethod
     def of_fields(
         fields: Sequence[Any], read_keys: Callable[[Sequence[object]], list[LogId]]
-    ) -> "Segment":
+    ) -> Segment:
         """Return the segment with these ``fields``. Raises EncodingError."""
         try:
             checksum, hlc, author, seq, logs, blocks, *rest = fields
@@ -255,12 +255,12 @@ class Segment:
 
         return [*self.decode(market).closings_among(author, has_closed)]
 
-    def has_results_of(self, other: "Segment") -> bool:
+    def has_results_of(self, other: Segment) -> bool:
         """Return whether the same commands have had the same effects in another segment."""
         ours, theirs = ([block.results for block in segment.blocks] for segment in (self, other))
         return ours == theirs and self.authors == other.authors
 
-    def has_content_of(self, other: "Segment") -> bool:
+    def has_content_of(self, other: Segment) -> bool:
         """Like ``has_results_of``, and also compare what is derived from the results. The calls do
         not count: an engine may or may not list one that an earlier segment has.
         """
@@ -415,7 +415,7 @@ def _rows_with(key: int, table: bytes, *, width: int) -> list[Sequence[int]]:
     return [items[count + at :: count] for at in range(first, end)]
 
 
-def _index_in(items: Sequence[Any], item: object) -> int | None:
+def _index_in(items: Sequence[Any], item: Any) -> int | None:
     """Return the position of an item in a sorted sequence, or None."""
     at = bisect_left(items, item)
     return at if at < len(items) and items[at] == item else None

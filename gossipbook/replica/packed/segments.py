@@ -169,7 +169,7 @@ class Segments:
         engine.retire()
         self.verified_count = count
 
-    def prefix(self, count: int) -> Generator[int, None, "Segments"]:
+    def prefix(self, count: int) -> Generator[int, None, Segments]:
         """Return a copy with the first ``count`` segments. Yields the work of each step."""
         kept = copy(self)
         kept.all, kept.traded, kept._visits = self.all[:count], {**self.traded}, {**self._visits}

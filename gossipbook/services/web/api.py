@@ -4,14 +4,12 @@ Requests are decoded in the server's thread, and handled in the peer's. docs/ref
 describes the API for users.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import cached_property, partial, wraps
 from itertools import groupby
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from anyio.from_thread import BlockingPortal
 from starlette.applications import Starlette
@@ -41,8 +39,6 @@ from gossipbook.services.web.streams import EventStream, send_over
 from gossipbook.services.web.subjects import MarketSubject
 from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
 from gossipbook.services.web.writes import FailedAfterSubmit, Writes
-
-T = TypeVar("T")
 
 
 class Api:
@@ -171,7 +167,7 @@ class Api:
         """Return a handler that calls `function(target, ...)` in the peer's thread."""
         return wraps(function)(partial(self._call_in_peer_thread, function, target))
 
-    async def _call_in_peer_thread(
+    async def _call_in_peer_thread[T](
         self, function: Callable[..., Awaitable[T] | T], *args: Any
     ) -> T:
         """Call a function in the peer's thread."""

@@ -9,8 +9,6 @@ so that a reloaded page can reuse it. A new reader receives a snapshot, then eve
 reader that lags too far is disconnected, so it never applies backpressure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

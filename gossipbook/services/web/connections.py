@@ -4,8 +4,6 @@ The host program may run its own uvicorn server, and uvicorn's loggers are globa
 neither configure nor use those loggers, so it cannot use ``uvicorn.Server``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

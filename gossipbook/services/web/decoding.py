@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from decimal import Decimal, InvalidOperation
 from functools import cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 from starlette.datastructures import QueryParams
@@ -19,8 +19,6 @@ from gossipbook.services.web.requests import StreamQuery, Strict
 
 MAX_BODY_BYTES = 65_536
 BODY_S = 10.0
-
-R = TypeVar("R", bound=Strict)
 
 
 class Parameter(NamedTuple):
@@ -52,7 +50,7 @@ def _without_null(schema: Fields) -> Fields:
     return dict(option)
 
 
-def decode_query(query: QueryParams, kind: type[R]) -> R:
+def decode_query[R: Strict](query: QueryParams, kind: type[R]) -> R:
     """Validate a query against a request type, and return it decoded. Raises UsageError."""
     parameters, fields = parameters_of(kind), Fields()
     _check_names(query, parameters)
@@ -76,7 +74,7 @@ def _from_text(text: str, expected: str | None) -> object:
     return text
 
 
-def decode_body(body: bytes, kind: type[R]) -> R:
+def decode_body[R: Strict](body: bytes, kind: type[R]) -> R:
     """Validate a JSON body against a request type, and return it decoded. Raises UsageError."""
     parameters, fields = parameters_of(kind), _parse_object(body)
     _check_names(fields, parameters)
@@ -90,7 +88,7 @@ def _check_names(given: Iterable[str], known: Collection[str]) -> None:
         raise UsageError(f"unknown field or parameter {unknown[0][:60]!r}; {remedy}")
 
 
-def _convert(
+def _convert[R: Strict](
     fields: Fields, kind: type[R], *, command_fields: Collection[str], as_sent: Fields
 ) -> R:
     """Convert a request to the type `kind` field by field, so that an error can name the value and

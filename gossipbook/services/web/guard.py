@@ -6,8 +6,6 @@ machine, and so has the same origin. The Host header must therefore be an IP add
 the user has allowed. The routes check the token for writes themselves.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The web server of a peer: its options, its thread, and its restart after a failure."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
@@ -113,7 +111,7 @@ class Supervisor:
         while not self._is_stopped.is_set():
             try:
                 asyncio.run(self._serve())
-            except (Exception, SystemExit):
+            except Exception, SystemExit:
                 log.exception("the web server has failed and will restart; the peer keeps trading")
             self._is_stopped.wait(RESTART_S)
 

@@ -3,8 +3,6 @@
 A stream ends when the client disconnects or lags too far, or when its channel closes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import AbstractContextManager

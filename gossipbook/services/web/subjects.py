@@ -1,7 +1,5 @@
 """The sources of stream messages: the peer, and its markets. They run in the peer's thread."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeAlias

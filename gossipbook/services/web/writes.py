@@ -8,7 +8,7 @@ been stored. Otherwise the request returns its result, or raises ``FailedAfterSu
 import logging
 from collections.abc import Awaitable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 import trio
 
@@ -18,7 +18,6 @@ from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields, order_fields
 from gossipbook.services.web import requests
 
-T = TypeVar("T")
 Options: TypeAlias = (
     requests.NewOrder | requests.OrderChange | requests.CancelQuery | requests.Batch
 )
@@ -128,7 +127,7 @@ class Writes:
         for scope in self._scopes:
             scope.cancel()
 
-    async def _unless_closed(self, submitting: Awaitable[T]) -> T:
+    async def _unless_closed[T](self, submitting: Awaitable[T]) -> T:
         try:
             with self._until_closed():
                 return await submitting
@@ -151,7 +150,7 @@ class Writes:
                     await self._peer.wait_until_final(receipt)
         except gb.OrderVoided:
             raise
-        except (gb.PeerClosed, gb.NotAMember):
+        except gb.PeerClosed, gb.NotAMember:
             pass
         except Exception:
             log.exception("waiting for the finality of %s has failed", receipts[0].command_id)

@@ -7,7 +7,7 @@ Modules, in reading order::
     files and consistent copies  files.py, snapshot.py, archive.py
     the ledger                   ledger_file.py
     the cache for a quick start  cache_file.py, cached_rows.py
-    reading corrupt files        salvage.py, ledger_salvage.py, defensive_mode.py
+    reading corrupt files        salvage.py, ledger_salvage.py
 """
 
 from gossipbook.storage.sqlite.store import SqliteStore

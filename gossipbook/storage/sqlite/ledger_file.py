@@ -23,7 +23,6 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -86,7 +85,6 @@ READER_WAIT_S = 10.0
 _NEEDS_ROLLBACK = (sqlite3.SQLITE_READONLY_ROLLBACK, sqlite3.SQLITE_CANTOPEN)
 """The errors of a reader that finds the journal of an interrupted write."""
 
-T = TypeVar("T")
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -185,7 +183,7 @@ class LedgerFile:
         # has changed, as when a write is repeated after a crash or after this very sync has failed.
         sync_folder(self.path.parent)
 
-    def _run(self, work: Callable[[sqlite3.Connection], T]) -> T | None:
+    def _run[T](self, work: Callable[[sqlite3.Connection], T]) -> T | None:
         try:
             try:
                 return work(self._open())
@@ -263,7 +261,7 @@ class LedgerFile:
                 raise OSError(errno.ENOSPC, f"its repair needs {needed_bytes:,} free bytes")
             self._copy = self._copy or quarantine(self.path)
             self._replace(salvage_blocks(self.path))
-        except (sqlite3.Error, OSError):
+        except sqlite3.Error, OSError:
             if problem not in self.damage:
                 self.damage.append(problem)
             raise
@@ -279,7 +277,7 @@ class LedgerFile:
                 connection.executescript(SCHEMA)
                 _write(connection, blocks, 0)
             rename(fresh, self.path)
-        except (sqlite3.Error, OSError):
+        except sqlite3.Error, OSError:
             with suppress(OSError):
                 remove(fresh)
             raise
@@ -323,7 +321,7 @@ class SqliteLedger:
         self._is_used = False
         self._worker.end()
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         async with self._lock:
             if self._is_closed:  # the store's lock no longer covers the file
                 raise StoreError(

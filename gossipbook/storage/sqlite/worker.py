@@ -4,15 +4,12 @@
 matters when orders are written one by one.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from threading import Lock, Thread, Timer
-from typing import TypeVar
 
 import trio
 
@@ -20,8 +17,6 @@ from gossipbook.errors import StoreError
 from gossipbook.storage.environment import explain
 from gossipbook.util.clocks import is_virtual_time
 from gossipbook.util.descriptors import close_on_fork
-
-T = TypeVar("T")
 
 
 class Worker:
@@ -41,7 +36,7 @@ class Worker:
         """Whether this process is a forked child of the process that started the worker thread."""
         return os.getpid() != self._process_id
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Run ``work``, and return its result or raise its error. Work that has started cannot be
         cancelled.
         """

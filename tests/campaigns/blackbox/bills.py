@@ -2,8 +2,6 @@
 reference replay.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from contextlib import suppress

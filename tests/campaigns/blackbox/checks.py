@@ -6,8 +6,6 @@ so it may be unaware of an entry that some peer lacked at the time of the loss
 call that it signs again still acts once.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from itertools import pairwise, product

@@ -25,7 +25,7 @@ async def watch_closes(peer: gb.Peer, history: History, symbol: str) -> None:
             await trio.sleep(POLL_S)
             while closes and peer.genesis.market(symbol).closes == closes <= peer.now():
                 await trio.sleep(POLL_S)
-    except* (gb.NotAMember, gb.IdentityForked, gb.PeerClosed):
+    except* gb.NotAMember, gb.IdentityForked, gb.PeerClosed:
         pass
 
 

@@ -6,8 +6,6 @@ Virtual time has no CPU time, so the lines are the bottleneck, which keeps a run
 members keep placing orders, and another task of the bot sometimes calls ``cancel_orders``.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Literal, NamedTuple

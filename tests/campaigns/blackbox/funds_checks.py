@@ -5,8 +5,6 @@ matching engine. The reference replay only supplies the market terms and key rep
 seal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 

@@ -7,8 +7,6 @@ programs trade.
 The scenes (``scenes.py``) come last, because each needs a certain order of events.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta

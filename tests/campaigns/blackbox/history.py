@@ -1,7 +1,5 @@
 """The recorded results of a black-box run's public API calls. The record survives peer crashes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Black-box checks of the ledger, and of the order outcomes that a returning peer recovers."""
 
-from __future__ import annotations
-
 from math import inf
 from operator import attrgetter
 

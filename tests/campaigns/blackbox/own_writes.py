@@ -1,7 +1,5 @@
 """Checks that a peer reads its own writes, at the moment when a call returns."""
 
-from __future__ import annotations
-
 from campaigns.blackbox.history import History, require
 
 import gossipbook as gb

@@ -7,8 +7,6 @@ The other peers trade, and the host lists two rounds. Each call must return with
 Its answer must include all that the other peers had before the call.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator

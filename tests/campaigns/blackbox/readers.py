@@ -1,7 +1,5 @@
 """Black-box reader programs: resuming subscribers, a ledger reader and a state sampler."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, suppress

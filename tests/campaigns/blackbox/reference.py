@@ -5,8 +5,6 @@ chains. The reference model counts listing approvals itself, and shares no code 
 table.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection
 from datetime import datetime

@@ -3,8 +3,6 @@
 The rounds are read from the reference replay: one begins when its market gets funds after none.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import groupby, pairwise
 

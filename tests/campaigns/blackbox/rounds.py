@@ -7,8 +7,6 @@ Some rounds run during the schedule's faults. The others follow, each with a mis
 certain order of events. One witness lists, and the others answer its requests, often late.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

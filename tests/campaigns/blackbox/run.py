@@ -5,8 +5,6 @@ against an independent replay. Every feature of the library should be used by th
 every kind of fault should occur in these schedules.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable

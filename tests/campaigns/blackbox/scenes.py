@@ -2,8 +2,6 @@
 operators meant, so it does not depend on the reference model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 

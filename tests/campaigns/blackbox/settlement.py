@@ -2,8 +2,6 @@
 market overlap. Both are checked against the reference replay.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Store wrappers that record every write, as input for the reference replay."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import asynccontextmanager
 from math import inf

@@ -1,7 +1,5 @@
 """Strategies for market funds and hours: the terms in the genesis, and changes during a run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A trader that uses every way to submit, retries with client ids, and records each outcome."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress

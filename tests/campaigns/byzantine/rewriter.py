@@ -195,5 +195,5 @@ def _attempt(function, *arguments):
     """Return the function's result, or None if the product's format cannot hold the value."""
     try:
         return function(*arguments)
-    except (GossipbookError, StructError, OverflowError, IndexError):
+    except GossipbookError, StructError, OverflowError, IndexError:
         return None

@@ -9,8 +9,6 @@
 Each violation is returned as a message that identifies the entry or the seal.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -17,8 +17,6 @@ The scenarios::
     check     only the initial check
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """Session fixtures of the crash tests: the fault-injection library and the fork server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

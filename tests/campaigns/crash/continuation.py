@@ -11,8 +11,6 @@ All scenarios start from the stores that ``prepare`` leaves. No orders match aft
 books must contain exactly the orders that were acknowledged and not cancelled.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack

@@ -5,8 +5,6 @@ with a folder and a ``Fault``. Calls that modify files in that folder are number
 fault selects one by number. Other files are neither affected nor counted.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

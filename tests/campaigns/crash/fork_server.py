@@ -6,8 +6,6 @@ file is the server: it reads one JSON task per line from standard input, and rep
 child's exit status.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

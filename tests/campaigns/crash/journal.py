@@ -16,8 +16,6 @@ observed, and the next process truncates it. There is one file per record type::
 An order is identified by its encoded instruction, so writers must make every order unique.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

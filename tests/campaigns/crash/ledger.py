@@ -12,8 +12,6 @@ reads the whole ledger while disconnected. The scenarios::
     ledger-continuing  `gossipbook continue`, and the first start after it
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing, contextmanager, suppress

@@ -15,8 +15,6 @@ cache survives it.
 Simplification: file creation and truncation are durable immediately.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ Entries and votes are recorded before they are processed, so the journal include
 those peers may have acted on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from campaigns.crash.journal import Journal, Voted

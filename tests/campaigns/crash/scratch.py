@@ -4,8 +4,6 @@ The folders are in memory if the system supports it. ``power_loss`` models the e
 real disk would only slow the tests down.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

@@ -16,8 +16,6 @@ loses power. A process on a healthy disk then checks all invariants. The scripts
 More scripts are in ``continuation`` (continuations and listings) and in ``ledger``.
 """
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import tempfile

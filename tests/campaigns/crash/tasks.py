@@ -1,7 +1,5 @@
 """The task and the result of a crash test's child process, both passed as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ The harness runs on mutated packages that each violate one guarantee. Some check
 by any mutation; those are tested with a journal that contradicts a log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

@@ -5,8 +5,6 @@ This file selects the faults. The child processes (``child``) check that each er
 and the remedy, that reads keep working, and that ``submit`` succeeds once the disk is healed.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ calls places each order exactly once.
 These tests are samples; ``make soak-crash`` performs a thousand kills or more.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

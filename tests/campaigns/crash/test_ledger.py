@@ -4,8 +4,6 @@ These are samples. ``python -m tests.campaigns crash-scripts --count 20 --only l
 every case at every call.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

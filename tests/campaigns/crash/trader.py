@@ -6,8 +6,6 @@ duplicates in a log are detectable. Every call has a client id, and is journaled
 for a retry.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterable, Sequence

@@ -6,8 +6,6 @@ kills processes at a random time, some time after a disk error, or before, durin
 write to the store. ``Counts`` accumulates statistics over many trials.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections import Counter

@@ -4,8 +4,6 @@ Each trader places one order after another, with increasing client ids. If an or
 the process dies before it responds, the trader retries the same command until it is acknowledged.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence

@@ -13,8 +13,6 @@ retransmits. The faults that a TCP connection can observe are:
 - a reset that both ends see: ``lasts_s``, and ``FaultProxy.cut``
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf

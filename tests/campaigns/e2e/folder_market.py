@@ -4,8 +4,6 @@ It has one witness, and runs only during its own incidents. Each of them begins 
 ended, so roles and keys change over the year, while every member repeats its first command.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ the expected remedy is not printed, it raises ``NoAdvice`` with the output. Inci
 all peers are upgraded, so the patterns match only the current version's messages.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -10,8 +10,6 @@ block the port, and skew the clock. The process runs any version, from a source 
       alice.log         the process's log
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import struct

@@ -13,8 +13,6 @@ choices are seeded, but their interleaving with real time is not reproducible. T
 parse TLS or the peer protocol.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct
@@ -212,7 +210,7 @@ class ProxiedConnection:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._read, source, arrived, sender, receiver)
                 nursery.start_soon(self._write, leaving, sink, sender, receiver)
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError:
             await self.proxy.conditions.until_open(
                 sender, receiver
             )  # a held link also delays the reset

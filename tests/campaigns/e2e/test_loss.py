@@ -1,7 +1,5 @@
 """Real processes detect the loss of a peer, keep trading, and reconnect when it returns."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Sequence

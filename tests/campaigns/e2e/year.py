@@ -10,8 +10,6 @@ again. At the end, every acknowledged order must be accounted for, and all ledge
 After a failure, the folder with the logs and stores is kept.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -62,7 +62,7 @@ class Story:
         return f"{self.guests} guests, seed {self.seed}: {', '.join(map(str, self.steps))}"
 
     @classmethod
-    def parse(cls, text: str) -> "Story":
+    def parse(cls, text: str) -> Story:
         """Return the story with this ``str``."""
         head, _, steps = text.partition(":")
         guests, _, _, seed = head.split()

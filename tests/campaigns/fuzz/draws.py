@@ -5,8 +5,6 @@ or two, so mutating a byte changes one choice. Once the input is exhausted, ever
 first option.
 """
 
-from __future__ import annotations
-
 from hashlib import shake_128
 
 from gossipbook.randomness import SeededRandom

@@ -4,11 +4,9 @@ The values are plausible: log lengths near the receiver's, roots that are correc
 presigned entries and proofs that may or may not fit the receiver's state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import starmap
-from typing import Any, TypeVar
+from typing import Any
 
 from campaigns.fuzz.draws import Draws
 from campaigns.fuzz.harness import FLAG_SHIFT, Side
@@ -54,8 +52,6 @@ from gossipbook.replica.key_logs import MAX_HOLDING_LOGS
 
 HIGHEST = (1 << 63) - 1
 ADDRESSES = (b"A", b"B", b"11", b"12", b"nowhere")
-
-T = TypeVar("T")
 
 
 class Grammar:
@@ -349,7 +345,7 @@ class Grammar:
     def _address(self) -> bytes:
         return self._one_of(ADDRESSES) or self._bytes(20)
 
-    def _one_of(self, known: Sequence[T]) -> T | None:
+    def _one_of[T](self, known: Sequence[T]) -> T | None:
         """Draw an element of ``known``, or None."""
         place = self.random.below(len(known) + 1)
         return known[place] if place < len(known) else None

@@ -10,8 +10,6 @@ to attackers are only recorded. The harness makes no random choices: ``script`` 
 happens.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress

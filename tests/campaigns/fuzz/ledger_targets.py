@@ -4,8 +4,6 @@ Most of these inputs are certified by a quorum or come from the peer's own store
 need not be canonical. But accepted input must be usable: no later step may raise on it.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from contextlib import suppress
 from dataclasses import replace

@@ -12,8 +12,6 @@ An author's further logs have the same shape, so they overlap its first. They be
 that each of them repeats, and with a backdated cancel of the first log's order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 

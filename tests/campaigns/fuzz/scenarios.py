@@ -5,8 +5,6 @@ fork search, a divergence claim or the recovery of a corrupt own log. The fuzzer
 pieces. The other seeds are openings, which repeat one kind of step, and random scripts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from campaigns.fuzz.script import ATTACKERS, FURTHER_SEEDS, LEDGER_SEEDS, STEPS, Kind, Pace

@@ -12,8 +12,6 @@ At the end of the input, the attackers disconnect and all pending I/O completes.
 then converge, and match both a replay of their logs and the events that their readers received.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntFlag
 

@@ -4,8 +4,6 @@ The seeds are the examples of ``docs/reference/wire.md``, the pool's presigned e
 that reach the protocol's longer code paths.
 """
 
-from __future__ import annotations
-
 import io
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator

@@ -6,8 +6,6 @@ be proportional to the input size. Hypothesis drives the targets in CI (``test_t
 atheris in long runs (``campaign.py``).
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re
@@ -133,7 +131,7 @@ def run(data: bytes) -> None:
     decode_run.cache_clear()
     try:
         entries = decode_run(data, NETWORK)
-    except (EncodingError, InvalidEntry):
+    except EncodingError, InvalidEntry:
         return
     assert encode_run(entries) == data, "accepted a non-canonical encoding"
     for at, entry in enumerate(entries):
@@ -153,7 +151,7 @@ def proof(data: bytes) -> None:
     """Check that a fork proof holds for either order of its headers, and requires signatures."""
     try:
         found = ForkProof.decode(data, NETWORK)
-    except (EncodingError, InvalidEntry):
+    except EncodingError, InvalidEntry:
         return
     first, second = found.first.header, found.second.header
     assert {first.author, second.author} == {found.author}, "a header has another author"
@@ -485,7 +483,7 @@ def toml(data: bytes) -> None:
     try:
         expected = tomllib.loads(text)
         check_nesting(expected)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         expected = None
     try:
         assert repr(parse_table(text)) == repr(expected)  # a NaN differs from itself

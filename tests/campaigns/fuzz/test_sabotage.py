@@ -1,7 +1,5 @@
 """Mutation tests of the fuzz targets: each disabled rule must make its target fail."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

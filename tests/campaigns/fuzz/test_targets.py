@@ -3,8 +3,6 @@
 Every seed of the atheris corpus must pass, and so must every input in ``regressions/``.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections import Counter

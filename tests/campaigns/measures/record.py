@@ -40,7 +40,7 @@ class Run(NamedTuple):
 
 class Submit(NamedTuple):
     at_us: int
-    life: "Life"
+    life: Life
     order_count: int
     pending: object
 

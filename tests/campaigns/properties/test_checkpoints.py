@@ -4,8 +4,6 @@ Checkpoints are taken every few commands. Peers prune, restart, lose their store
 reference model replays every entry from the beginning.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

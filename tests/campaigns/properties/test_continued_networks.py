@@ -1,7 +1,5 @@
 """Continuing a network from a new genesis preserves everything that any peer reported as final."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

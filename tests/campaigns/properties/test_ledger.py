@@ -3,8 +3,6 @@
 ``campaigns/simulated/ledger.py`` has the schedules.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Idempotency: clients that retry every unanswered request place each order exactly once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Despite write failures, a simulated store always holds a gapless log of each author."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -2,8 +2,6 @@
 enough witnesses can continue the network without losing a seal that any peer reported as final.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 

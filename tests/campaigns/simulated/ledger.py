@@ -5,8 +5,6 @@ some are Byzantine. A third of the networks begin without the upgrade seal. Anot
 revise and halt patient markets.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta

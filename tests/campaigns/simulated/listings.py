@@ -2,8 +2,6 @@
 then continued from a new genesis, as in disaster recovery. A third of them have patient markets.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from datetime import timedelta

@@ -2,8 +2,6 @@
 crash, lose their stores or are partitioned.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

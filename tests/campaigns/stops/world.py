@@ -140,7 +140,7 @@ class World:
                 invitation = self.invitation
                 try:
                     await self._serve(self.machines[name])
-                except* (gb.Unreachable, gb.UsageError):
+                except* gb.Unreachable, gb.UsageError:
                     if self.kind.host in (None, name):
                         raise
                 while self.invitation == invitation:  # it has ended with the inviter's process

@@ -1,7 +1,5 @@
 """Members that run `gossipbook start` or `join`, each with any version of the package."""
 
-from __future__ import annotations
-
 import csv
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Finds and unpacks the stores that releases wrote, for the tests that open them."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import subprocess

@@ -4,8 +4,6 @@
 store, resumes trading with them and replays their tapes.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import AsyncExitStack
 from pathlib import Path

@@ -3,8 +3,6 @@
 ``write_exports.py`` wrote them.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -3,8 +3,6 @@
 ``write_levels.py`` wrote these stores, and describes what has happened in them.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

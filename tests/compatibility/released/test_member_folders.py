@@ -4,8 +4,6 @@
 copy; ``tests/compatibility/upgrade/`` resumes one that has stayed in place.
 """
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

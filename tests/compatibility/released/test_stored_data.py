@@ -4,8 +4,6 @@
 store's format, since this version may migrate it.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stores of earlier releases activate the upgrade, list markets in-band and keep a ledger."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, closing

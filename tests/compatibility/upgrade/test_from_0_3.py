@@ -1,7 +1,5 @@
 """A network of 0.3 is upgraded with the same stores: stop, install, start."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 from datetime import timedelta

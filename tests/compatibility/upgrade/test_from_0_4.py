@@ -1,7 +1,5 @@
 """Release 0.4 has no roster, so its stores lack successions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import ModuleType
 

@@ -6,8 +6,6 @@ full speed until it is cancelled. Attackers have only their own keys and sockets
 they receive, and the library.
 """
 
-from __future__ import annotations
-
 import itertools
 import socket
 import ssl

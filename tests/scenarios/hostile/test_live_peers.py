@@ -6,8 +6,6 @@ the end, every ``submit`` call must have returned, the honest link must have sta
 books must be equal. No exception may have reached the peers' nursery or a log.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import re

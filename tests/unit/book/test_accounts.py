@@ -1,7 +1,5 @@
 """Per-author orders, fills and totals, compared with the reference model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

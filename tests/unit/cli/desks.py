@@ -1,7 +1,5 @@
 """Test fixtures for the prompt: a peer, its session, and the notices that it has published."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field

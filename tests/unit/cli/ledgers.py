@@ -1,7 +1,5 @@
 """A small network whose trades span several checkpoints and listings, for tests of its stores."""
 
-from __future__ import annotations
-
 import csv
 import shutil
 import sqlite3
@@ -10,7 +8,7 @@ from contextlib import asynccontextmanager, closing
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 from click.testing import CliRunner, Result
@@ -21,8 +19,6 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block
-
-T = TypeVar("T")
 
 ALICE, BOB, CAROL = (keypair(number).peer_id for number in (1, 2, 3))
 CO_OP = gb.Genesis(
@@ -50,7 +46,7 @@ def rows_of(result: Result) -> list[dict[str, str]]:
     return list(csv.DictReader(result.stdout.splitlines()))
 
 
-def in_virtual_time(main: Callable[[], Awaitable[T]]) -> T:
+def in_virtual_time[T](main: Callable[[], Awaitable[T]]) -> T:
     return trio.run(main, clock=MockClock(autojump_threshold=0))
 
 

@@ -1,7 +1,5 @@
 """Tests of benchmark figures: plot kinds, reference lines, legends and tick labels."""
 
-from __future__ import annotations
-
 import pickle
 from io import BytesIO
 from itertools import combinations

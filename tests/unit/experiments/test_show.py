@@ -1,7 +1,5 @@
 """Tests of result tables: medians, ratios, default views, and grouping by settings."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any
 

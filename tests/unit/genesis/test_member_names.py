@@ -1,7 +1,5 @@
 """Members' names in any script: their rules, and their way through files and statements."""
 
-from __future__ import annotations
-
 from unicodedata import normalize
 
 import pytest

@@ -1,7 +1,5 @@
 """Membership, pruning and state sync, as seen through the public API."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

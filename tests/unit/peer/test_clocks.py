@@ -1,7 +1,5 @@
 """Peers with skewed clocks: when they can trade, and which events they emit."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Peers with their old stores follow a network that was continued after a disaster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ Protocol rules are tested elsewhere. Here, real peers face remote peers that sen
 read or never answer, and stores that fail during a write.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence

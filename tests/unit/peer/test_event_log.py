@@ -1,7 +1,5 @@
 """The log lines of running peers, and their rate limit."""
 
-from __future__ import annotations
-
 import json
 import logging
 

@@ -1,7 +1,5 @@
 """``Peer.fills`` and ``Peer.trades(own=True)``, with their filters: newest, cursor and final."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 
 import pytest

@@ -1,7 +1,5 @@
 """Waiting for finality: stalls, closing, and voided orders."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

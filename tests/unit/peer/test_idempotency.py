@@ -1,7 +1,5 @@
 """Idempotency: ``submit`` with a ``client_id`` can be retried, whatever the first attempt did."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Listing a market on running peers does not disturb submissions, waits or subscriptions."""
 
-from __future__ import annotations
-
 import pickle
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Order expiry is visible to all readers, even if nobody trades."""
 
-from __future__ import annotations
-
 import pickle
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """The public API of a peer: opening, submitting, events and closing."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """``Peer.place``: submitting an order and waiting for its final result."""
 
-from __future__ import annotations
-
 import pickle
 from decimal import Decimal
 

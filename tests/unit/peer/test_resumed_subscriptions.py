@@ -1,7 +1,5 @@
 """Resuming a subscription from a saved cursor (``since=``), as a market data recorder does."""
 
-from __future__ import annotations
-
 import pickle
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Subscriptions: ordered, gapless, bounded, and isolated from other readers."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The problems and warnings that the health check reports."""
 
-from __future__ import annotations
-
 import pytest
 from support.co_op import co_op, pass_checkpoints, tea
 from support.scenario import cluster_of, limit

@@ -3,8 +3,6 @@
 The tests with sockets run over the loopback interface, in real time: zeroconf has its own threads.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack

@@ -1,7 +1,5 @@
 """A peer's metrics over real HTTP, and their agreement with the docs and the dashboard."""
 
-from __future__ import annotations
-
 import errno
 import json
 import re

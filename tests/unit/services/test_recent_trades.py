@@ -1,7 +1,5 @@
 """The newest trades for display, when listings have pruned them from the retained history."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """systemd notifications, received on a socket that the test creates."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

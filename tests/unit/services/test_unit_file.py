@@ -1,7 +1,5 @@
 """The systemd unit file is valid, and uses only options that exist."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

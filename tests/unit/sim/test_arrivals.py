@@ -1,7 +1,5 @@
 """Propagation tracking, verified against the messages sent and the peers' logs."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -2,8 +2,6 @@
 final vote states (last words).
 """
 
-from __future__ import annotations
-
 import pytest
 from support.scenario import limit
 

@@ -158,7 +158,7 @@ def test_import_without_hypothesis_suggests_the_testing_extra() -> None:
 class RecordingMachine(ClusterMachine):
     """Records the outcome of each run."""
 
-    runs: ClassVar[list["RecordingMachine"]]
+    runs: ClassVar[list[RecordingMachine]]
 
     def __init_subclass__(cls) -> None:
         cls.runs = []

@@ -5,8 +5,6 @@ a ``Store`` for the same location at each call, and ``set_failing``, which makes
 full disk, or succeed again. Mark the class ``virtual_time``, or ``real_time`` if it uses a disk.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import AsyncIterator, Callable, Sequence

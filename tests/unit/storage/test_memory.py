@@ -1,7 +1,5 @@
 """The memory store: the conformance suite, backups, simulated failures and delays."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from reference.authors import GENESIS, TestAuthor

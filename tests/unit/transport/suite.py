@@ -9,8 +9,6 @@ Address formats, limits and the delay before a close is noticed are up to the tr
 up to ``TIMEOUT_S`` for what they expect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import AsyncIterator, Callable

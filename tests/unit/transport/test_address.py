@@ -1,7 +1,5 @@
 """Addresses: parsing, wildcards, advertised addresses and rate-limiting keys."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

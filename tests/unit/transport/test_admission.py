@@ -2,8 +2,6 @@
 address.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

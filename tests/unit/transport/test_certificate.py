@@ -1,7 +1,5 @@
 """TLS contexts: a listener's certificate is always new, and its key leaves no file behind."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile

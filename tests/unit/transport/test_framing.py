@@ -1,7 +1,5 @@
 """Framing: frames are decoded whole and in order, and their size is limited."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

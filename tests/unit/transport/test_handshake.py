@@ -1,7 +1,5 @@
 """Handshake frames: their encoding against explicit byte vectors, and their validation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from hashlib import sha256
 

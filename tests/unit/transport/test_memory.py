@@ -1,7 +1,5 @@
 """The memory transport: the conformance suite, link faults, partitions and limits."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import pairwise

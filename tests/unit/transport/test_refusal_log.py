@@ -1,7 +1,5 @@
 """The refusal log: each refused connection is logged with its reason, at a limited rate."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

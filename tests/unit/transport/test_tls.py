@@ -1,7 +1,5 @@
 """The TLS transport over loopback: the conformance suite, and behaviour specific to sockets."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -3,8 +3,6 @@
 ``test_tls.py`` runs the transport conformance suite on top of it.
 """
 
-from __future__ import annotations
-
 import _ssl
 import ctypes
 import ssl

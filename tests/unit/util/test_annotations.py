@@ -1,7 +1,4 @@
-"""Annotations that cannot be evaluated do not break a user's function or class.
-
-Python evaluates them lazily from 3.14 on. Before that, the same sources run with postponed ones.
-"""
+"""Annotations that cannot be evaluated do not break a user's function or class."""
 
 import pickle
 import sys
@@ -17,7 +14,6 @@ from gossipbook.experiments.worlds import simulated
 from gossipbook.experiments.worlds._settings import RunSettings
 from gossipbook.util.annotations import signature_of, without_annotations
 
-FUTURE = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
 SOURCE = """
 import copy
 import threading
@@ -89,7 +85,7 @@ def user(request, monkeypatch):
     """The user's code: in a module, or in a script, from which a study pickles it."""
     module = ModuleType(request.param)
     monkeypatch.setitem(sys.modules, request.param, module)
-    exec(FUTURE + SOURCE, vars(module))
+    exec(SOURCE, vars(module))
     return module
 
 
@@ -139,7 +135,6 @@ def test_pickling_leaves_the_users_annotations_alone(user):
     assert get_type_hints(user.report) == {"cluster": int, "return": int}
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs the syntax of type parameters")
 def test_class_with_an_unknown_bound_can_be_sent(user):
     pytest.importorskip("cloudpickle")
     exec("class Box[T: Missing]:\n    def __call__(self, cluster): return {'n': 1}", vars(user))

@@ -1,7 +1,5 @@
 """Atomic writes, and file and directory sync on each platform."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

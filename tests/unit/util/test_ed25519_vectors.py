@@ -3,8 +3,6 @@
 A library that gives a different result for one of them is refused.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

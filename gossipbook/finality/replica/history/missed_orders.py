@@ -65,7 +65,7 @@ class Gap(NamedTuple):
         return _digits(self)
 
     @staticmethod
-    def decode(data: bytes) -> "Gap":
+    def decode(data: bytes) -> Gap:
         first, end, own_lots, until_ms, *flags = map(int, data.split())
         return Gap(first, end, own_lots, until_ms, *map(bool, flags))
 
@@ -147,7 +147,7 @@ class MissedOrders:
         gap: Gap,
         *,
         revisions: Iterable[Market],
-    ) -> "MissedOrders":
+    ) -> MissedOrders:
         """Find the orders of the peer ``owner`` that closed in the history that state sync skipped.
 
         ``before`` is the market before state sync, and must have no pending entries. ``after`` is
@@ -342,7 +342,7 @@ class MissedOrders:
         return encode([self.market.fields(), self.gap.encode(), orders, changes])
 
     @staticmethod
-    def decode(data: bytes, owner: PeerId) -> "MissedOrders":
+    def decode(data: bytes, owner: PeerId) -> MissedOrders:
         """Decode stored missed orders. Raises EncodingError."""
         fields: Any = decode(data, max_size=len(data))
         try:
@@ -354,7 +354,7 @@ class MissedOrders:
                 [_Order._make(map(int, order.split())) for order in orders],
                 [_Change._make(map(int, change.split())) for change in changes],
             )
-        except (TypeError, ValueError, AttributeError):
+        except TypeError, ValueError, AttributeError:
             raise EncodingError(
                 "invalid missed orders: expected [market, gap, orders, changes]"
             ) from None

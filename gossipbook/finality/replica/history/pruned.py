@@ -7,8 +7,6 @@ Checkpoints from before activation lack the trade totals. After state sync to on
 are unknown until the peer adopts certified ones (``finality/sync/totals_download.py``).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -502,7 +500,7 @@ class PrunedHistory:
                     for appendix in appendixes:
                         orders = self._read_appendix(appendix, orders)
                     return _Summary(trade_totals, orders, self._genesis.markets)
-        except (RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError):
+        except RemoteError, TypeError, ValueError, IndexError, ArithmeticError, AttributeError:
             pass
         return None
 

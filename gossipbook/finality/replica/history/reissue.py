@@ -173,7 +173,7 @@ class _Moves:
     calls: dict[object, Position] = field(default_factory=dict)
     """The first order or replacement of each call (``book/repeats.py``)."""
 
-    def copy(self) -> "_Moves":
+    def copy(self) -> _Moves:
         return replace(self, positions=dict(self.positions), calls=dict(self.calls))
 
     def move(self, old: ReissuedEntry, seq: int) -> ReissuedEntry:

@@ -32,7 +32,7 @@ class MarketChange:
     values: Mapping[Term, Any]
 
     @staticmethod
-    def between(old: Market, new: Market) -> "MarketChange":
+    def between(old: Market, new: Market) -> MarketChange:
         """Return the change that turns ``old`` into ``new``."""
         terms: list[Term] = [*_FIELDS]
         if old.funds != new.funds:
@@ -49,17 +49,17 @@ class MarketChange:
     def __bool__(self) -> bool:
         return bool(self.values)
 
-    def lacking_in(self, market: Market) -> "MarketChange":
+    def lacking_in(self, market: Market) -> MarketChange:
         """Return the part of this change that ``market`` does not have yet."""
         items = self.values.items()
         return MarketChange({term: value for term, value in items if _value(market, term) != value})
 
-    def without(self, other: "MarketChange") -> "MarketChange":
+    def without(self, other: MarketChange) -> MarketChange:
         """Return the part of this change that ``other`` does not make, too."""
         theirs = other.values.items()
         return MarketChange(dict(item for item in self.values.items() if item not in theirs))
 
-    def conflicts(self, other: "MarketChange") -> list[Term]:
+    def conflicts(self, other: MarketChange) -> list[Term]:
         """Return the terms of this change that ``other`` sets differently."""
         theirs = other.values
         sets_rows = any(map(_is_row, theirs))
@@ -71,7 +71,7 @@ class MarketChange:
             or (term == _ALL_FUNDS and sets_rows)
         ]
 
-    def overruled_by(self, step: "MarketChange") -> list[Term]:
+    def overruled_by(self, step: MarketChange) -> list[Term]:
         """Return the terms in which a revision overrules this change. New hours void the approvals
         of a halt, so they must not also end its renewal.
         """
@@ -80,7 +80,7 @@ class MarketChange:
             return [term for term in conflicts if term not in ("opens", "closes")]
         return conflicts
 
-    def split_by(self, other: "MarketChange") -> tuple["MarketChange", "MarketChange"]:
+    def split_by(self, other: MarketChange) -> tuple[MarketChange, MarketChange]:
         """Return the part of this change that is compatible with ``other``, and the rest."""
         kept = dict(self.values)
         conflicting = {term: kept.pop(term) for term in self.conflicts(other)}

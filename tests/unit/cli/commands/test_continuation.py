@@ -1,7 +1,5 @@
 """`last-word` and `continue`, run in sequence by two operators."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`gossipbook peer`: options, startup, shutdown, services, and trading between processes."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

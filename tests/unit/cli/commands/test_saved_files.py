@@ -155,7 +155,7 @@ async def test_piped_commands_are_read_in_all_encodings(form: str) -> None:
 async def test_overlong_line_is_refused_with_line_number(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    async def lines() -> AsyncGenerator[str | None, None]:
+    async def lines() -> AsyncGenerator[str | None]:
         yield None
 
     pipe = Pipe(None)

@@ -1,7 +1,5 @@
 """`gossipbook trades`: the settlement export, from a stopped peer's files and a running peer."""
 
-from __future__ import annotations
-
 import decimal
 import json
 import os

@@ -1,7 +1,5 @@
 """The random bot: its rate, its seed, its retries, and the errors that stop it."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Log output: text and JSON formats, levels, stderr, and file rotation."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Prompt output: colours, escaping of control characters, and display names."""
 
-from __future__ import annotations
-
 import pytest
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time

@@ -1,7 +1,5 @@
 """Repeated signals do not kill a process that is already shutting down."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

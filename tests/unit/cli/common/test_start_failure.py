@@ -1,7 +1,5 @@
 """Startup failures of a peer: the one-line error, the exit status, and systemd notifications."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import logging

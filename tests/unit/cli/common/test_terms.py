@@ -1,7 +1,5 @@
 """Funds and trading hours at the prompt, and in the commands that read a store afterwards."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """`audit` verifies the ledger; `record` and `replay` handle market changes and tentative trades."""
 
-from __future__ import annotations
-
 import csv
 import json
 import sqlite3

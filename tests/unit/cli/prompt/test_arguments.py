@@ -1,7 +1,5 @@
 """Errors and tab completion for the arguments of prompt commands."""
 
-from __future__ import annotations
-
 import pytest
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, desk

@@ -1,7 +1,5 @@
 """`gossipbook ask` and the control socket: replies, errors, permissions and faulty clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """The ledger at the prompt: `ledger`, `status`, and notifications after a member was offline."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

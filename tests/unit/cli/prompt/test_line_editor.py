@@ -1,7 +1,5 @@
 """The terminal prompt, driven by a simulated keyboard: editing, history, signals and exit."""
 
-from __future__ import annotations
-
 import os
 import signal
 import stat

@@ -1,7 +1,5 @@
 """`list`, `upgrade` and `network` at the prompt."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

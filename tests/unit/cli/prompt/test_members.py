@@ -1,7 +1,5 @@
 """Membership changes and listings at the prompt: approvals, notices and errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Member names at the prompt: local ones in ``STORE.names``, and those that witnesses share."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

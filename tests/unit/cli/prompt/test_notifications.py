@@ -1,7 +1,5 @@
 """Notifications about own trades and orders, and about events of the peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Prompt commands from a pipe: splitting the input into lines, and answering each."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import AsyncGenerator, Iterable
@@ -22,7 +20,7 @@ from gossipbook.cli.prompt.session import Session
 GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
 
 
-async def each(lines: Iterable[str]) -> AsyncGenerator[str, None]:
+async def each(lines: Iterable[str]) -> AsyncGenerator[str]:
     for line in lines:
         await trio.lowlevel.checkpoint()
         yield line

@@ -1,7 +1,5 @@
 """`position` and `fills` at the prompt."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial

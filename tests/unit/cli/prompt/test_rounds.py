@@ -1,7 +1,5 @@
 """Rounds at the prompt: following to the next one, and folding old ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from types import SimpleNamespace

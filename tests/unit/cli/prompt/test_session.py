@@ -1,7 +1,5 @@
 """Dispatch at the prompt: accepted spellings, arbitrary input, and help."""
 
-from __future__ import annotations
-
 import json
 
 import click

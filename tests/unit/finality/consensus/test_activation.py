@@ -4,8 +4,6 @@ That seal contains a hash of all positions, so the tests also cover how peers ob
 ``tests/compatibility/upgrade/`` runs the released code.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Order expiry becomes final with a seal. In an idle network, witnesses finalize an empty one."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Continuation: last words, and carrying a network's final state into new markets and units."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -2,8 +2,6 @@
 is refused if the retained orders show that its commands differ from the original ones.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """State sync while the linked peers have certified different checkpoints."""
 
-from __future__ import annotations
-
 import pytest
 from support.geneses import with_witness_terms
 

@@ -1,7 +1,5 @@
 """Duplicate keys: which of two linked processes may sign with the key that both use."""
 
-from __future__ import annotations
-
 import pytest
 from support.trio_peers import keypair
 

@@ -3,8 +3,6 @@
 Each test starts the protocol on a stored state, without a network, and checks its outputs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

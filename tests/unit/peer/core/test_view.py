@@ -1,7 +1,5 @@
 """``PeerView``: reads apply pending entries and return snapshots, on trio and in simulation."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Offline continuation: `continue_network` is idempotent, and corrupt stores are refused."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

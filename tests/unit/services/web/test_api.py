@@ -1,7 +1,5 @@
 """The HTTP API of a peer over real sockets: routes, access control, streams and faulty clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

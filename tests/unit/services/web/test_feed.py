@@ -1,7 +1,5 @@
 """The market data feed: complete candles, trades missed in a state sync, and tick size changes."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

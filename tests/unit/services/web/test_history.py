@@ -1,7 +1,5 @@
 """Position, fills, old trades and closed orders over HTTP."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

@@ -4,8 +4,6 @@ The seed fixes the faults and the other traders' orders, but not their interleav
 assertion must hold for any timing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The OpenAPI document lists every route, and a real server conforms to it."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """HTTP write requests: batches, retries, null fields, and input validation."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """A market's stream messages at a real peer, whose ledger has the trades that were pruned."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

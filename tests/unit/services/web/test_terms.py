@@ -1,7 +1,5 @@
 """Funds and trading hours in the HTTP API: its routes, and the messages of its stream."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Write requests over HTTP: a status that means "not placed" is never sent for a stored command."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager

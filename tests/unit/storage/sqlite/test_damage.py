@@ -16,8 +16,6 @@ the reopened store must hold everything. This also exposes latent corruption in 
 space.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from collections import Counter

@@ -4,8 +4,6 @@
 corruption.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil
@@ -105,8 +103,8 @@ def test_connection_syncs_durably_and_needs_no_temporary_folder(
         found = {
             name: file._connection.execute(f"PRAGMA {name}").fetchone()[0] for name in expected
         }
-        # Python 3.12 and newer; a future default will open transactions implicitly.
-        assert getattr(file._connection, "autocommit", True) is True
+        # A future default will open transactions implicitly.
+        assert file._connection.autocommit is True
     assert found == expected
 
 

@@ -1,7 +1,5 @@
 """The ledger file: corruption, a full disk, and closing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Ledger storage in a running peer: corruption, a full disk, retention and closing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Failures are injected through SQLite's hooks: an authorizer that denies an inser
 limit on the page count. ``tests/campaigns/crash`` injects failures into system calls.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """The store's worker thread."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The prompt commands that report on the peer: `status`, `health`, `peers` and `news`."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from support.virtual_time import virtual_time

@@ -1,7 +1,5 @@
 """The prompt commands that show books and trades."""
 
-from __future__ import annotations
-
 import trio
 from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, desk, linked

@@ -1,7 +1,5 @@
 """Cancelling orders in bulk at the prompt, and the numbering of orders."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from support.several_logs import ANN, EPOCH_S, TEA, ann_after_lost_stores, bid, opening

@@ -1,7 +1,5 @@
 """The conditions and the timeout of the prompt's `wait`."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest
