@@ -468,9 +468,10 @@ class FinalityStalled(_DescribedEvent):
         return f"{advice}. {LONE_SUCCESSOR}" if self.needed == 1 else advice
 
     def _advice_on_host(self, name: str) -> str:
+        meanwhile = f"An order counts when {name} returns"
         if self.cause == "no links":
-            return f"{_REMEDIES[self.cause]}. {until_host_returns(name)}"
-        return f"{until_host_returns(name)}. If its peer runs, check its connection, and `join` it"
+            return f"{_REMEDIES[self.cause]}. {meanwhile}"
+        return f"{meanwhile}. If its peer runs, check its connection, and `join` it"
 
     def tell(self, name_of: Callable[[PeerId], str]) -> str:
         text = f"no trade becomes final: {self.cause_in_words}"
@@ -490,11 +491,6 @@ def is_host_away(stall: FinalityStalled) -> bool:
     """Return whether a stall only awaits the return of a sole witness."""
     problems = [witness.problem for witness in stall.witnesses]
     return problems == ["away"] and stall.cause in ("offline", "no links")
-
-
-def until_host_returns(name: str) -> str:
-    """Return the advice for a member whose sole witness is away."""
-    return f"An order counts when {name} returns; use `submit`, as `place` and `bill` wait for that"
 
 
 def may_be_late_first_start(stall: FinalityStalled) -> bool:

@@ -29,7 +29,7 @@ from gossipbook.finality.overlay.mesh import mesh_digest
 from gossipbook.finality.replica.closes import CloseWatch, is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.genesis import Market
-from gossipbook.gossip.framework.events import is_host_away, until_host_returns
+from gossipbook.gossip.framework.events import is_host_away
 from gossipbook.gossip.overlay.flow_control import slowest_round_trip_us
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
@@ -423,3 +423,8 @@ async def _cause_seal(driver: Driver) -> None:
         return  # its seal would not reach the close
     with suppress(*RETRYABLE_ERRORS, WriteUndecided):
         await driver.submit((), NO_OP_APPROVAL)
+
+
+def until_host_returns(name: str) -> str:
+    """Return the advice for a program that waits while its sole witness is away."""
+    return f"An order counts when {name} returns; use `submit`, as `place` and `bill` wait for that"

@@ -6,11 +6,10 @@ import logging
 
 from gossipbook.finality.consensus.witness_status import ONLINE_US
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.framework.events import until_host_returns
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.peer.final import inspection
 from gossipbook.peer.final.clock_faults import witness_clock_fault
-from gossipbook.peer.final.conditions import finality_of, why_meeting_is_awaited
+from gossipbook.peer.final.conditions import finality_of, until_host_returns, why_meeting_is_awaited
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.wait_notices import lan_advice
