@@ -70,14 +70,16 @@ class SealFreshness(Freshness, FinalityComponent):
         return self.was_recovering_alone and not self._peering.links and self.has_all_seals
 
     def awaits_seal_number(self) -> bool:
-        """Return whether every link's first ``Compare`` was lost, so that any number of seals may
-        be missing. No message requests another, so the wait has a limit.
+        """Return whether a link's first ``Compare`` was lost, so that any number of seals may be
+        missing. No message requests another, so the wait has a limit. That counts from the oldest
+        link, or a liar could renew it by linking again.
         """
         links = self._peering.links.values()
         if not links or self._sole_witness.makes_all_seals:
             return False
         since_us = self._outbox.now_us - self._config.patience_us
-        return all(link.seal_number < 0 and link.opened_us > since_us for link in links)
+        is_in_time = all(link.opened_us > since_us for link in links)
+        return is_in_time and any(link.seal_number < 0 for link in links)
 
     def follow_recovery(self) -> None:
         if self.is_recovering_alone:

@@ -61,6 +61,17 @@ def test_peer_waits_up_to_five_seconds_for_a_links_seal_number(is_withheld_for_g
     assert guest.caught_up and (waited_s > 2.9) == is_withheld_for_good
 
 
+def test_seal_number_of_one_link_does_not_end_the_wait_for_that_of_another():
+    club = Club(3, witnesses=1)
+    witness, _, guest = club.peers
+    club.crash(guest.index)
+    club.withhold(witness.index, Compare)
+    club.restart(guest.index)
+    club.run_for(2)
+    assert len(guest.links()) == 2 and not guest.caught_up
+    assert club.seconds_until(lambda: guest.caught_up, at_most=4) > 2.9
+
+
 def test_only_the_latest_defaults_of_the_latest_peers_are_remembered(monkeypatch):
     monkeypatch.setattr(progress, "MAX_DEFAULTERS", 2)
     peer = Peer(b"contact", alone=False)
