@@ -34,7 +34,7 @@ from gossipbook.gossip.framework.interface import LinkId
 from gossipbook.gossip.overlay.link import OFFSET_SAMPLES, ClockOffset, Link
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.identity import PeerId
-from gossipbook.log.clock import MAX_CORRECTION_US, MAX_TIE_US, median_offset_us
+from gossipbook.log.clock import MAX_CORRECTION_US, MAX_TIE_US, MIN_SLEEP_US, median_offset_us
 
 REMEASURE_US = 100_000
 """A possible clock error of this size triggers pings at once. It exceeds a coarse clock's tick."""
@@ -278,12 +278,12 @@ class ClockSync(Component):
         """React to a step or a jump of our wall clock, before anything is signed."""
         if self._outbox.clock.jump_us:
             self._doubt_jump()
-        elif change_us < REMEASURE_US:
+        elif change_us < MIN_SLEEP_US:
             self._adjust_offsets(change_us)
             self.correct()
         if self._links and abs(change_us) >= REMEASURE_US:
             self._remeasure()
-        if change_us >= REMEASURE_US:
+        if change_us >= MIN_SLEEP_US:
             self._discard_pings()
 
     def _adjust_for_drift(self) -> None:

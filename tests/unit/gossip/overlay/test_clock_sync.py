@@ -261,6 +261,23 @@ def test_pong_that_was_sent_before_a_sleep_does_not_set_the_clock_back():
         cluster.run_for(0.005)
 
 
+def test_short_sleep_while_a_long_one_is_being_checked_does_not_set_the_clock_back():
+    cluster = synchronized([0] * 3)
+    cluster.sleep(0)
+    cluster.run_for(2.5)  # too short for the links to time out
+    cluster.wake(0)
+    cluster.run_for(1.95)  # the check takes 2 s
+    cluster.peers[0].running._peering.pings.announce(StatusFlag.RELAY, True, at_once=True)
+    cluster.run_for(0.03)  # the pongs are on their way
+    cluster.sleep(0)
+    cluster.run_for(1.5)
+    cluster.wake(0)
+    cluster.run_for(0.025)  # the rest of the check
+    for _ in range(20):
+        assert error_s(cluster, 0) >= 0
+        cluster.run_for(0.01)
+
+
 def test_sole_witness_dates_no_seal_before_she_woke():
     cluster = synchronized([0], witnesses=1)
     before = cluster.peers[0].replica.sealed.number
