@@ -30,6 +30,7 @@ async def main(name: str, address: str, others: list[str]) -> None:
         bootstrap=others,
     ) as peer:
         with closing(sqlite3.connect(f"{name}.sqlite")) as database:
+            database.execute("PRAGMA journal_mode = WAL")  # so that no reader blocks our writes
             database.execute(TABLE)
             await keep_in_step(peer, database)
 

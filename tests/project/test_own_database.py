@@ -116,6 +116,22 @@ async def test_reader_that_has_lagged_subscribes_again(monkeypatch):
             assert rows_of(database) == trades_of(peer) and len(trades_of(peer)) == 5
 
 
+@pytest.mark.long
+@virtual_time
+async def test_open_query_does_not_block_the_example(tmp_path, monkeypatch):
+    network = gb.MemoryNetwork(seed=1)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(gb, "TlsTransport", network.transport)
+    async with open_trader(network, "ann") as ann, running_example():
+        with closing(sqlite3.connect("eve.sqlite")) as reader:
+            reader.execute("BEGIN")
+            assert rows_of(reader) == {}
+            await ann.submit([order("buy", 1), order("sell", 1)])
+            await trio.sleep(1)
+            reader.rollback()
+            assert rows_of(reader) == trades_of(ann) and len(trades_of(ann)) == 1
+
+
 def open_trader(network, name):
     genesis, transport = gb.Genesis("exchange", [TEA]), network.transport(name)
     others = {"ann", "cat"} - {name}
