@@ -29,6 +29,7 @@ async def main(name: str, address: str, others: list[str]) -> None:
         transport=gb.TlsTransport(address),
         bootstrap=others,
     ) as peer:
+        await peer.wait_until_caught_up()  # a lost or old store must not empty the table
         with closing(sqlite3.connect(f"{name}.sqlite")) as database:
             database.execute("PRAGMA journal_mode = WAL")  # so that no reader blocks our writes
             database.execute(TABLE)

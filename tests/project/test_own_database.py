@@ -132,6 +132,23 @@ async def test_open_query_does_not_block_the_example(tmp_path, monkeypatch):
             assert rows_of(reader) == trades_of(ann) and len(trades_of(ann)) == 1
 
 
+@pytest.mark.long
+@virtual_time
+async def test_lost_store_does_not_empty_the_table(tmp_path, monkeypatch):
+    network = gb.MemoryNetwork(seed=1)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(gb, "TlsTransport", network.transport)
+    async with open_trader(network, "ann") as ann:
+        await ann.submit([order("buy", 1), order("sell", 1)])
+        async with running_example():
+            trades = trades_of(ann)
+    for file in tmp_path.glob("eve.db*"):
+        file.unlink()
+    async with running_example():
+        with closing(sqlite3.connect("eve.sqlite")) as database:
+            assert rows_of(database) == trades and len(trades) == 1
+
+
 def open_trader(network, name):
     genesis, transport = gb.Genesis("exchange", [TEA]), network.transport(name)
     others = {"ann", "cat"} - {name}
