@@ -894,3 +894,13 @@ def test_votes_of_a_rolled_back_write_are_stored_by_its_retry(path: Path) -> Non
         file._connection.set_authorizer(None)
         file.append(LATER)
         assert {*file.read().votes} == {*LATER.votes}
+
+
+@pytest.mark.parametrize("statement", ["", "CREATE TABLE mine (x)"])
+def test_looking_for_the_network_of_a_store_leaves_another_file_as_it_is(tmp_path, statement):
+    path = tmp_path / "ann.db"
+    with closing(sqlite3.connect(path, autocommit=True)) as connection:
+        connection.execute(statement)
+    before = path.read_bytes()
+    assert reader.stored_network(str(path)) is None
+    assert path.read_bytes() == before
