@@ -252,6 +252,19 @@ async def test_follower_is_told_how_many_entries_the_continuation_lacks(open_sho
     assert warning.startswith("the new network lacks 1 entry")
 
 
+async def test_new_witness_with_only_further_logs_is_not_warned_of_a_fork(tmp_path, caplog):
+    gb.Keypair.generate().save(tmp_path / "ann.key")
+    key = gb.Keypair.load(tmp_path / "ann.key")
+    async with open_laptops(tmp_path) as laptops:
+        ann = await laptops.start("ann", key=key, alone=True)
+        assert (await ann.submit(bid(1))).order_id.seq >= FIRST_FURTHER_NUMBER
+        await laptops.stop("ann")
+        terms = GENESIS.changed(witnesses=[key.peer_id])
+        laptops.genesis = gb.continue_network(tmp_path / "ann/db", tmp_path / "next.network", terms)
+        await laptops.start("ann", key=key)
+    assert not [message for message in caplog.messages if "without a stored log" in message]
+
+
 @pytest.mark.parametrize("is_left_out", [False, True])
 async def test_member_with_only_further_logs_can_be_retired(tmp_path, is_left_out):
     keys = {name: gb.Keypair.from_seed(name.encode().ljust(32)) for name in ("ann", "bob")}
