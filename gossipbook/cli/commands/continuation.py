@@ -64,10 +64,10 @@ def continue_with(
 
     Stop the peer of STORE first. TERMS is a network file, or a TOML file as for `gossipbook
     genesis`. It defines the new markets, members and witnesses, which are unchanged without TERMS.
-    Orders, order ids, positions, names and key successions carry over. So do the funds and trading
-    hours that TERMS omits. The quorum does not: the autopilot needs quorum = "majority" in TERMS.
-    For members who are often offline, name one of them as the witness, and write patient = true
-    in each market.
+    Orders, order ids, positions, names and key successions carry over. So do the members, funds and
+    trading hours that TERMS omits. The quorum does not: the autopilot needs quorum = "majority" in
+    TERMS. For members who are often offline, name one of them as the witness, and write
+    patient = true in each market.
     """
     new, path = None, Path("next.network")
     if terms is not None and Path(terms).suffix == ".toml":

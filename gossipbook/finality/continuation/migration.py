@@ -97,7 +97,7 @@ def continue_store(
 ) -> NextNetwork:
     """Create a continuation of the network from the store of the peer ``owner``. ``terms`` gives
     the continuation's markets, members and witnesses; by default they stay the same. A market
-    keeps the terms that ``terms`` omits.
+    keeps the terms that ``terms`` omits, and a closed group its members.
 
     ``words`` are the last words of other witnesses. The last word of ``owner`` is derived from the
     store. Raises UsageError if the last words are invalid or too few, if the terms are invalid, or
@@ -128,7 +128,7 @@ def continue_store(
         terms = current_terms(replica)
     else:
         last_checkpoint(replica)  # may revise a market
-        terms = with_omitted_terms(terms, replica.genesis)
+        terms = with_omitted_terms(terms, replica.genesis, replica.sealed.membership.members)
     following, first = continued(replica, end, terms, commits_to_totals=True)
     following = with_names(following, replica.roster, genesis.names)
     return _next_network(replica, following, first, stored)

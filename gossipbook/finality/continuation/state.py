@@ -209,10 +209,15 @@ def current_terms(replica: SealedReplica) -> Genesis:
     )
 
 
-def with_omitted_terms(terms: Genesis, present: Genesis) -> Genesis:
-    """Return ``terms`` with each market completed from ``present``, as a listing would be. Raises
+def with_omitted_terms(
+    terms: Genesis, present: Genesis, members: Iterable[PeerId] | None
+) -> Genesis:
+    """Return ``terms`` with each market completed from ``present``, as a listing would be. If they
+    name no members, a closed group keeps its ``members``, whom new witnesses join. Raises
     UsageError.
     """
+    if terms.members is None and members is not None:
+        terms = terms.changed(members={*members, *terms.witnesses})
     markets = [ListMarket(market).applied_to(present) for market in terms.markets]
     return terms.changed(markets=markets)
 

@@ -80,7 +80,8 @@ def continue_network(
       included, with a tick and a lot size that divide the old ones. As in a `ListMarket`, a market
       keeps the terms that you omit, such as its funds and trading hours. To remove one, approve a
       listing that clears it in the new network. A market that has not closed may become
-      patient. Its orders then rest until the halt, unless they expire before the close.
+      patient. Its orders then rest until the halt, unless they expire before the close. A closed
+      group stays closed: if you omit ``members``, it keeps them, and new witnesses join them.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
@@ -160,7 +161,7 @@ def _is_already_continued(
     if before is None:
         return False
     if terms is not None:
-        terms = with_omitted_terms(terms, genesis)
+        terms = with_omitted_terms(terms, genesis, genesis.members)
         if terms.changed(start=genesis.start, continues=before) != genesis:
             return False
     if words:

@@ -50,6 +50,19 @@ def test_continuation_keeps_the_terms_that_it_omits_also_when_repeated(tmp_path:
     assert gb.continue_network(store, path, terms) == made
 
 
+@pytest.mark.parametrize("witness", [KEYS[0], KEYS[3]], ids=["a member", "a newcomer"])
+@pytest.mark.parametrize("funds", [None, gb.Funds(5, 50)])
+def test_closed_group_stays_closed_if_the_terms_omit_its_members(tmp_path, witness, funds):
+    store, path = tmp_path / "0.db", tmp_path / "next.network"
+    members = {"ann": KEYS[0].peer_id, "bob": KEYS[1].peer_id}
+    old = gb.Genesis("club", [gb.Market("TEA", funds=funds)], members)
+    LogFile(store, old, KEYS[0].peer_id).close()
+    terms = gb.Genesis("club", [TEA], witnesses=[witness.peer_id])
+    made = gb.continue_network(store, path, terms)
+    assert set(made.members) == {*members.values(), witness.peer_id}
+    assert gb.continue_network(store, path, terms) == made
+
+
 def test_second_continuation_with_other_markets_overwrites_no_file(
     stores: list[Path],
 ) -> None:
