@@ -12,8 +12,10 @@ peer reads that sequence from each link, a page at a time::
 A summary goes to a new link, and to all links after a change. It is repeated now and then, which
 repairs any lost message. A peer that holds no name sends none.
 
-Only requested pages are read, and all links take turns under one rate limit. So however many keys
-and links a liar has, it cannot raise the rate at which names are verified, stored or passed on.
+Only requested pages are read. All links take turns under one rate limit for reading, and one for
+serving. So however many keys and links a liar has, it cannot raise the rate at which names are
+verified, stored or passed on. Nor do names crowd out orders on a line that all links share,
+although a new link with another root is read from its beginning.
 """
 
 from collections.abc import Iterable
@@ -36,9 +38,20 @@ from gossipbook.util.limits import TokenBucket
 PAGE_CLAIMS = 32
 """The most claims in one message, which is then still a small frame (``overlay/allowance.py``)."""
 
-PAGES_PER_S = 8
-PAGES_AT_ONCE = 16
-"""The rate limit on our requests, over all links. A full page takes 2 ms to verify."""
+CLAIMS_PER_S = 16
+CLAIMS_AT_ONCE = 2 * PAGE_CLAIMS
+"""The rate limit in each direction, over all links. Claims with short names then take under half of
+the slowest line, and a burst is a small frame (``overlay/allowance.py``).
+"""
+
+FAIR_TURN = 4
+"""One of this many requests goes to the link that has waited longest, so a liar starves nobody. The
+others go to the link with the least left to read: links mostly hold the same names, and once one
+has been read, the roots of the others match.
+"""
+
+RETRY_US = 5_000_000
+"""How long a request may be unanswered before the link's next summary repeats it."""
 
 ANNOUNCE_US = 500_000
 """The shortest time between two announcements of changes."""
@@ -64,6 +77,9 @@ class NameSummary(NamedTuple):
     @classmethod
     def read(cls, root: Any, serial: Any) -> NameSummary:
         return cls(read_bytes(root, 32), read_int(serial))
+
+
+NO_NAMES = NameSummary(bytes(32), 0)
 
 
 class GetNames(NamedTuple):
@@ -94,11 +110,17 @@ class _Progress:
     """How far we have read one link's names, and when it has last had our summary."""
 
     read_serial: int = 0
-    latest_serial: int = 0
-    is_requested: bool = False
+    latest: NameSummary = NO_NAMES
+    requested_us: int | None = None
+    """When we requested the page that is outstanding, if any is."""
     logs_at_refusal: int | None = None
     """How many logs we had when we first had no room for one of its names."""
     summary_us: int = 0
+
+    @property
+    def unread_count(self) -> int:
+        """An upper bound: a serial whose claim has been replaced counts too."""
+        return self.latest.serial - self.read_serial
 
 
 class NameExchange(Component):
@@ -116,11 +138,16 @@ class NameExchange(Component):
         self._corrections = 0
         self._progress = PerLink(lambda _: _Progress())
         self._turns: dict[LinkId, None] = {}
-        """The links that have a page for us, in the order in which they are asked."""
-        self._pages = TokenBucket(PAGES_PER_S, PAGES_AT_ONCE)
+        """The links that have a page for us, starting with the one that has waited longest."""
+        self._request_count = 0
+        self._reading = TokenBucket(CLAIMS_PER_S, CLAIMS_AT_ONCE)
+        self._requests: dict[LinkId, GetNames] = {}
+        """The latest request of each link that awaits a page, in the order of service."""
+        self._serving = TokenBucket(CLAIMS_PER_S, CLAIMS_AT_ONCE)
         self._announce_us = 0
         self._outbox.add_timer("announce names", self._announce)
         self._outbox.add_timer("request names", self._request_pages)
+        self._outbox.add_timer("serve names", self._serve_pages)
 
     def claim(self, name: str) -> None:
         """Take a valid name, unless our key has it already."""
@@ -157,8 +184,23 @@ class NameExchange(Component):
             self.send_summary(link)
 
     def on_get_names(self, link: Link, request: GetNames) -> None:
-        if page := self._names.after(request.after, PAGE_CLAIMS):
-            self._outbox.send(link.id, Names(request.after, max(page), tuple(page.values())))
+        self._requests[link.id] = request
+        self._serve_pages()
+
+    def _serve_pages(self) -> None:
+        for link_id, request in list(self._requests.items()):
+            if self._must_wait(self._serving, "serve names"):
+                return
+            del self._requests[link_id]
+            page = self._names.after(request.after, PAGE_CLAIMS)
+            if page and link_id in self._peering.links:
+                self._serving.take(len(page), self._outbox.now_us)
+                self._outbox.send(link_id, Names(request.after, max(page), tuple(page.values())))
+
+    def _must_wait(self, limit: TokenBucket, timer: str) -> bool:
+        if is_empty := limit.is_empty(self._outbox.now_us):
+            self._outbox.after(timer, 1_000_000 // CLAIMS_PER_S)
+        return is_empty
 
     # ---------------------------------------------------------------- the reader
 
@@ -166,41 +208,45 @@ class NameExchange(Component):
         if self._replica.genesis.members is not None:
             return  # the members of a closed group have their names from the network file
         progress = self._progress[link]
-        progress.latest_serial = summary.serial
-        if summary.root == self._names.root:
-            progress.read_serial, progress.logs_at_refusal = summary.serial, None
-        elif progress.read_serial >= summary.serial and self._may_have_room(progress):
+        progress.latest = summary
+        if progress.unread_count <= 0 and self._may_have_room(progress):
             progress.read_serial, progress.logs_at_refusal = 0, None
-        self._queue(link)
+        self._skip_if_equal(progress)
+        if progress.requested_us is None or self._outbox.now_us >= progress.requested_us + RETRY_US:
+            self._turns[link.id] = None
+            self._request_pages()
+
+    def _skip_if_equal(self, progress: _Progress) -> None:
+        """Count a link's names as read if we hold the same, from whichever link."""
+        if progress.unread_count >= 0 and progress.latest.root == self._names.root:
+            progress.read_serial, progress.logs_at_refusal = progress.latest.serial, None
 
     def _may_have_room(self, progress: _Progress) -> bool:
         """Return whether a key whose name we have refused may have begun a log since."""
         return progress.logs_at_refusal not in (None, len(self._replica.frontier))
 
-    def _queue(self, link: Link) -> None:
-        progress = self._progress[link]
-        if progress.read_serial < progress.latest_serial and link.id not in self._turns:
-            self._turns = {other: None for other in self._turns if other in self._peering.links}
-            self._turns[link.id] = None
-            self._request_pages()
-
     def _request_pages(self) -> None:
-        for link_id in list(self._turns):
-            link = self._peering.links.get(link_id)
-            if link and (progress := self._progress[link]).read_serial < progress.latest_serial:
-                if not self._pages.take(1, self._outbox.now_us):
-                    self._outbox.after("request names", 1_000_000 // PAGES_PER_S)
-                    return
-                progress.is_requested = True
-                self._outbox.send(link_id, GetNames(progress.read_serial))
-            del self._turns[link_id]
+        links = self._peering.links
+        turns = {link: self._progress[links[link]] for link in self._turns if link in links}
+        turns = {link: progress for link, progress in turns.items() if progress.unread_count > 0}
+        while turns and not self._must_wait(self._reading, "request names"):
+            self._request_count += 1
+            link_id = next(iter(turns))
+            if self._request_count % FAIR_TURN:
+                link_id = min(turns, key=lambda link: turns[link].unread_count)
+            progress = turns.pop(link_id)
+            progress.requested_us = self._outbox.now_us
+            self._reading.take(PAGE_CLAIMS, self._outbox.now_us)  # a shorter page gets a refund
+            self._outbox.send(link_id, GetNames(progress.read_serial))
+        self._turns = dict.fromkeys(turns)
 
     def on_names(self, link: Link, page: Names) -> None:
         """Keep the new claims of a requested page. Raises BadSignature."""
         progress = self._progress[link]
-        if not progress.is_requested or page.after != progress.read_serial:
+        if progress.requested_us is None or page.after > progress.read_serial:
             return
-        progress.is_requested, progress.read_serial = False, page.last
+        progress.requested_us, progress.read_serial = None, max(progress.read_serial, page.last)
+        self._reading.refund(PAGE_CLAIMS - max(1, len(page.claims)))
         self._names.free_places()
         # An invalid name is no offence: another version of Python may know other characters.
         for claim in filter(self._names.is_news, page.claims):
@@ -213,7 +259,10 @@ class NameExchange(Component):
             self._keep(claim)
             if claim.key == self._own_id:
                 self._correct_own_name()
-        self._queue(link)
+        for other in self._peering.links.values():
+            self._skip_if_equal(self._progress[other])
+        self._turns[link.id] = None
+        self._request_pages()
 
     def _correct_own_name(self) -> None:
         """Outbid a claim that our key has signed with another store, such as a lost one."""

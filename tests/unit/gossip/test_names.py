@@ -6,6 +6,7 @@ import pytest
 import trio
 from reference.authors import GENESIS, TestAuthor, at, buy
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
+from support.scenario import events_of
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -14,6 +15,7 @@ from gossipbook.gossip.framework.interface import Persist
 from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.replica import announced_names
 from gossipbook.replica.announced_names import NameClaim
+from gossipbook.sim import Cluster
 
 TEA = gb.Genesis("exchange", [gb.Market("TEA")])
 ANN, BOB, CY = (gb.Keypair.from_seed(bytes([number]) * 32) for number in (1, 2, 3))
@@ -80,6 +82,44 @@ async def test_names_reach_peers_that_are_not_linked_over_lossy_links():
         with trio.fail_after(120):
             while any(len(peer.all_names) < len(keys) for peer in peers):
                 await trio.sleep(1)
+
+
+@pytest.mark.long
+def test_names_of_past_visitors_do_not_crowd_a_shared_uplink():
+    cluster = Cluster(TEA, peers=9, link=gb.Link(0.02, tcp=True))
+    *regulars, laptop = cluster.peers
+    visitors = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(300)]
+    claims = [
+        NameClaim.sign(own, "guest", version=0, network_id=TEA.network_id) for own in visitors
+    ]
+    cluster.run_for(3)
+    for peer in cluster.peers:
+        cluster.leave(peer.index)
+        known = claims[:-1] if peer is laptop else claims
+        peer.store.names.update({claim.key: claim.encode() for claim in known})
+    for peer in regulars:
+        cluster.restart(peer.index)
+    cluster.run_for(10)
+    narrow, wide = gb.Link(0.05, bandwidth=4_096, tcp=True), gb.Link(0.05, tcp=True)
+    cluster.set_link(lambda sender, _: narrow if sender == laptop.index else wide)
+    delays_s = []
+
+    def share_uplink(message):
+        if message.sender == laptop.index:
+            models = [link.other_end(laptop.index)[1] for link in laptop.connections.values()]
+            busy_until_us = max(model.busy_until_us for model in models)
+            for model in models:
+                model.busy_until_us = busy_until_us
+            delays_s.append(busy_until_us / 1e6 - cluster.now)
+
+    cluster.on_message(share_uplink)
+    losses = len(events_of(cluster, laptop.index, gb.PeerDown))
+    cluster.restart(laptop.index)
+    cluster.run_for(30)
+    assert len(events_of(cluster, laptop.index, gb.PeerDown)) <= losses
+    assert max(delays_s) < 5, "orders and pings wait behind the names"
+    assert len(laptop.replica.announced_names) == len(claims)
+    assert laptop.statistics().gossip.received_bytes["Names"] < 2 * 112 * len(claims)
 
 
 @virtual_time
@@ -214,8 +254,8 @@ def test_endless_renaming_over_many_links_has_one_rate_limit_and_starves_nobody(
                 version += 1
                 page = Names(request.after, request.after + 1, (claim(2, version=version),))
                 outputs += peer.receive(link, page)
-    assert 28 <= len(asked) <= 16 + 2 * 8
-    assert set(asked[-4:]) == {1, 2, 3, 4}
+    assert 64 <= len(asked) <= 64 + 2 * 16
+    assert set(asked[-20:]) == {1, 2, 3, 4}
     assert len(sent_messages(sent, NameSummary, 1)) <= 1 + 2 * 2
     assert all(len(persist.write.names) <= 1 for persist in outputs_of(sent, Persist))
 
