@@ -113,8 +113,10 @@ class _Progress:
     latest: NameSummary = NO_NAMES
     requested_us: int | None = None
     """When we requested the page that is outstanding, if any is."""
+    waiting: tuple[NameClaim, ...] = ()
+    """Up to a page of its claims for which we have no room, until their keys write entries."""
     logs_at_refusal: int | None = None
-    """How many logs we had when we first had no room for one of its names."""
+    """How many logs we had when we first had to drop such a claim."""
     summary_us: int = 0
 
     @property
@@ -205,12 +207,14 @@ class NameExchange(Component):
     # ---------------------------------------------------------------- the reader
 
     def on_summary(self, link: Link, summary: NameSummary) -> None:
+        """Raises BadSignature, for a claim that has been waiting."""
         if self._replica.genesis.members is not None:
             return  # the members of a closed group have their names from the network file
         progress = self._progress[link]
         progress.latest = summary
+        self._admit(progress, ())
         if progress.unread_count <= 0 and self._may_have_room(progress):
-            progress.read_serial, progress.logs_at_refusal = 0, None
+            progress.read_serial, progress.waiting, progress.logs_at_refusal = 0, (), None
         self._skip_if_equal(progress)
         if progress.requested_us is None or self._outbox.now_us >= progress.requested_us + RETRY_US:
             self._turns[link.id] = None
@@ -222,7 +226,7 @@ class NameExchange(Component):
             progress.read_serial, progress.logs_at_refusal = progress.latest.serial, None
 
     def _may_have_room(self, progress: _Progress) -> bool:
-        """Return whether a key whose name we have refused may have begun a log since."""
+        """Return whether a key whose name we have dropped may have begun a log since."""
         return progress.logs_at_refusal not in (None, len(self._replica.frontier))
 
     def _request_pages(self) -> None:
@@ -248,21 +252,28 @@ class NameExchange(Component):
         progress.requested_us, progress.read_serial = None, max(progress.read_serial, page.last)
         self._reading.refund(PAGE_CLAIMS - max(1, len(page.claims)))
         self._names.free_places()
-        # An invalid name is no offence: another version of Python may know other characters.
-        for claim in filter(self._names.is_news, page.claims):
-            if not self._names.has_room_for(claim.key):
-                if progress.logs_at_refusal is None:
-                    progress.logs_at_refusal = len(self._replica.frontier)
-                continue
-            if not claim.is_signed(self._replica.genesis.network_id):
-                raise BadSignature(f"the signature of the name of {short(claim.key)} is invalid")
-            self._keep(claim)
-            if claim.key == self._own_id:
-                self._correct_own_name()
+        self._admit(progress, page.claims)
         for other in self._peering.links.values():
             self._skip_if_equal(self._progress[other])
         self._turns[link.id] = None
         self._request_pages()
+
+    def _admit(self, progress: _Progress, claims: Iterable[NameClaim]) -> None:
+        """Keep those of a link's waiting and new claims that have room. Raises BadSignature."""
+        waiting = []
+        for claim in (*progress.waiting, *claims):
+            if not self._names.has_room_for(claim.key):
+                waiting.append(claim)
+            # An invalid name is no offence: another version of Python may know other characters.
+            elif self._names.is_news(claim):
+                if not claim.is_signed(self._replica.genesis.network_id):
+                    raise BadSignature(f"the name of {short(claim.key)} has an invalid signature")
+                self._keep(claim)
+                if claim.key == self._own_id:
+                    self._correct_own_name()
+        progress.waiting = tuple(waiting[:PAGE_CLAIMS])
+        if len(waiting) > PAGE_CLAIMS and progress.logs_at_refusal is None:
+            progress.logs_at_refusal = len(self._replica.frontier)
 
     def _correct_own_name(self) -> None:
         """Outbid a claim that our key has signed with another store, such as a lost one."""

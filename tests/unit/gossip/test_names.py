@@ -238,6 +238,27 @@ def test_strangers_fill_only_their_places_and_a_trader_still_gets_its_name(monke
     assert held(peer) == ["eve", "eve", "ann"]
 
 
+def test_new_log_does_not_repeat_the_reading_of_a_name_without_a_place(monkeypatch):
+    monkeypatch.setattr(announced_names, "MAX_IDLE_NAMES", 0)
+    peer = linked()
+    offer(peer, claim(2))
+    peer.protocol.replica.add(
+        [TestAuthor(9).write(buy(1), hlc=at(1))], local_ms=peer.protocol.local_ms
+    )
+    assert not sent_messages(offer(peer, claim(2)), GetNames)
+
+
+def test_trader_behind_a_page_of_strangers_is_read_again_after_its_first_order(monkeypatch):
+    monkeypatch.setattr(announced_names, "MAX_IDLE_NAMES", 0)
+    peer, trader = linked(), TestAuthor(9)
+    named = NameClaim.sign(trader.keypair, "ann", version=0, network_id=GENESIS.network_id)
+    offer(peer, *map(claim, range(20, 52)), serial=32)
+    offer(peer, named, serial=33)
+    peer.protocol.replica.add([trader.write(buy(1), hlc=at(1))], local_ms=peer.protocol.local_ms)
+    assert sent_messages(offer(peer, named, serial=33), GetNames) == [GetNames(0)]
+    assert held(peer) == ["ann"]
+
+
 def test_endless_renaming_over_many_links_has_one_rate_limit_and_starves_nobody():
     peer, version, asked, sent = linked(4), 0, [], []
     outputs = [
