@@ -284,6 +284,26 @@ async def test_open_network_awaits_only_the_keys_that_have_signed():
         assert cat.replica.head(cat.peer_id).length == 0
 
 
+@pytest.mark.long
+async def test_open_network_awaits_a_key_whose_only_logs_have_ended(tmp_path, monkeypatch):
+    monkeypatch.setitem(KEYS, "bob", gb.Keypair.from_seed(bytes([2]) * 32))
+    club = Club((), is_open=True, patient=False)
+    club._stores = {name: tmp_path / f"{name}.db" for name in KEYS}
+    async with club.meeting("ann", "bob", at=0) as (_, bob):
+        receipt = await bob.submit(buy(1))
+        assert receipt.order_id.seq > 0, "a key from a seed has no pen for its first log"
+    terms = Club(is_open=True).genesis
+    club.genesis = gb.continue_network(tmp_path / "ann.db", tmp_path / "next.network", terms)
+    async with club.meeting("ann", at=11) as (ann,):
+        checkpoint = ann.checkpoint
+        with pytest.raises(gb.UsageError, match=rf"^{IDS['bob'].hex()[:8]} may"):
+            await ann.approve(HALT)
+        async with club.laptop("bob", checkpoint=checkpoint):
+            await trio.sleep(20)
+    async with club.meeting("ann", at=13) as (ann,):
+        await ann.approve(HALT)
+
+
 @pytest.mark.parametrize("change", [HALT, gb.Remove(IDS["cat"])], ids=["halt", "removal"])
 async def test_approval_in_the_first_instant_of_a_run_follows_what_members_hold(change):
     club = await founded()

@@ -27,7 +27,7 @@ from gossipbook.gossip.signing.head_check import HeadCheck
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
-from gossipbook.log.ids import LogId, key_of_log
+from gossipbook.log.ids import LogId
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 
 RETRY_US = 10_000_000
@@ -69,7 +69,7 @@ class LateOrders(FinalityComponent):
         if not passed_count or self._latest_ms(self._own_id) >= self._closes_ms[passed_count - 1]:
             return False
         members = self._replica.sealed.members
-        return members is not None or self._length(self._own_id) > 0
+        return members is not None or self._has_signed(self._own_id)
 
     @property
     def _may_sign(self) -> bool:
@@ -89,9 +89,7 @@ class LateOrders(FinalityComponent):
         its log. In an open network, the members are the keys that have signed anything.
         """
         replica = self._replica
-        members = replica.sealed.members or [
-            key_of_log(author) for author, log in replica.logs.items() if log.length
-        ]
+        members = replica.sealed.members or [*filter(self._has_signed, replica.authors())]
         heard = {self._own_id}
         for key, link in self._peering.by_peer.items():
             if not link.is_stale and self._has_delivered(link, key):
@@ -109,6 +107,11 @@ class LateOrders(FinalityComponent):
             for link in links
             for author in (link.peer_id, *link.logs)
         )
+
+    def _has_signed(self, key: PeerId) -> bool:
+        """Return whether a key has entries, perhaps only in logs that a continuation has ended."""
+        replica = self._replica
+        return replica.head(key).length > 0 or replica.checkpoints[-1].ended_logs.has_key(key)
 
     def _has_delivered(self, link: Link, author: LogId) -> bool:
         """Return whether this peer holds as much of a log as the link has reported."""
