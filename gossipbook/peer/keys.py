@@ -128,9 +128,7 @@ async def check_reused_key(driver: Driver, keypair: Keypair) -> None:
     """Wait and warn as needed, if a peer that has just started would sign a first entry at once."""
     protocol, key = driver.protocol, keypair.peer_id
     guard, network_id = protocol.own.guard, protocol.replica.genesis.network_id
-    has_ended_logs = protocol.replica.checkpoints[-1].ended_logs.has_key(key)  # by a continuation
-    has_entries = has_ended_logs or protocol.replica.key_logs.entry_count(key) > 0
-    if driver.endpoint is None or not guard.is_confirmed or has_entries:
+    if driver.endpoint is None or not guard.is_confirmed or protocol.replica.has_signed(key):
         return
     # A copy, because peers may run in other threads.
     others = [other for other in _running.copy() if other.genesis.network_id == network_id]

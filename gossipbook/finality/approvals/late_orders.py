@@ -69,7 +69,7 @@ class LateOrders(FinalityComponent):
         if not passed_count or self._latest_ms(self._own_id) >= self._closes_ms[passed_count - 1]:
             return False
         members = self._replica.sealed.members
-        return members is not None or self._has_signed(self._own_id)
+        return members is not None or self._replica.has_signed(self._own_id)
 
     @property
     def _may_sign(self) -> bool:
@@ -89,7 +89,7 @@ class LateOrders(FinalityComponent):
         its log. In an open network, the members are the keys that have signed anything.
         """
         replica = self._replica
-        members = replica.sealed.members or [*filter(self._has_signed, replica.authors())]
+        members = replica.sealed.members or [*filter(replica.has_signed, replica.authors())]
         heard = {self._own_id}
         for key, link in self._peering.by_peer.items():
             if not link.is_stale and self._has_delivered(link, key):
@@ -107,11 +107,6 @@ class LateOrders(FinalityComponent):
             for link in links
             for author in (link.peer_id, *link.logs)
         )
-
-    def _has_signed(self, key: PeerId) -> bool:
-        """Return whether a key has entries, perhaps only in logs that a continuation has ended."""
-        replica = self._replica
-        return replica.head(key).length > 0 or replica.checkpoints[-1].ended_logs.has_key(key)
 
     def _has_delivered(self, link: Link, author: LogId) -> bool:
         """Return whether this peer holds as much of a log as the link has reported."""
