@@ -66,7 +66,9 @@ STEPS: list[Step] = [
     Step("docs/tutorial.md", "c8eecb46 and 31a33bf7", "f4002db7 and 9519d127", NEW_ROOTS),
 ]
 
-MOVED: dict[str, str] = {}
+MOVED: dict[str, str] = {
+    "gossipbook.storage.offline_peer": "gossipbook.peer.offline.stored_peer",
+}
 """Replacements in the release's tests, for the internal names and test helpers that have moved
 since. They never apply to a program, and must not change what a test expects.
 """
