@@ -64,6 +64,12 @@ STEPS: list[Step] = [
         NEW_ROOTS,
     ),
     Step("docs/tutorial.md", "c8eecb46 and 31a33bf7", "f4002db7 and 9519d127", NEW_ROOTS),
+    Step(
+        "docs/guides/protocols.md",
+        "975 bytes, 0.05 s\n<Lazy>: 732 bytes",
+        "976 bytes, 0.05 s\n<Lazy>: 733 bytes",
+        quote="Update the byte counts that you compare exactly.",
+    ),
 ]
 
 MOVED: dict[str, str] = {
