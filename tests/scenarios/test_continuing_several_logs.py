@@ -10,6 +10,7 @@ from support.laptops import GENESIS, ask, bid, bids_at, log_count, open_laptops
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.gossip.signing import own_log
 from gossipbook.log.ids import FIRST_FURTHER_NUMBER
 
 pytestmark = [pytest.mark.long, virtual_time]
@@ -200,7 +201,7 @@ async def test_store_that_is_killed_at_any_moment_signs_each_entry_once(open_sho
         await shop.laptops.stop("ann")
         shop.laptops.copy("ann", "ann before")
         shop.ann = await shop.laptops.start("ann", alone=True)
-        sign_entry, kills = gb.signing.own_log.sign_entry, []
+        sign_entry, kills = own_log.sign_entry, []
 
         def copying(keypair, **fields):
             kills.append(f"kill {len(kills)}")
