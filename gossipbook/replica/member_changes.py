@@ -38,7 +38,7 @@ class Remove(Requestable):
 
 @dataclass(frozen=True, slots=True)
 class Replace(Requestable):
-    """Replace the key ``old`` with ``new``, and remove ``old``. This recovers from a lost store.
+    """Replace the key ``old`` with ``new``, and remove ``old``. This recovers from a lost key.
 
     The new key inherits the old key's funds, even if the old key has forked its log. A witness that
     has forked is no longer a witness: ``Admit`` its new key as a witness afterwards.
