@@ -904,3 +904,12 @@ def test_looking_for_the_network_of_a_store_leaves_another_file_as_it_is(tmp_pat
     before = path.read_bytes()
     assert reader.stored_network(str(path)) is None
     assert path.read_bytes() == before
+
+
+def test_looking_for_the_network_of_a_later_releases_store_names_its_format(tmp_path):
+    path = tmp_path / "ann.db"
+    LogFile(path, GENESIS, OWNER).close()
+    with closing(sqlite3.connect(path, autocommit=True)) as connection:
+        connection.execute("PRAGMA user_version = 99")
+    with pytest.raises(StoreError, match=r"another version of gossipbook \(format 99"):
+        reader.stored_network(str(path))
