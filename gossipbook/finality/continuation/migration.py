@@ -128,7 +128,10 @@ def continue_store(
         terms = current_terms(replica)
     else:
         last_checkpoint(replica)  # may revise a market
-        terms = with_omitted_terms(terms, replica.genesis, replica.sealed.membership.members)
+        members = replica.sealed.membership.members
+        if members is not None:  # a forked key stays on that list, but cannot join a continuation
+            members = tuple(key for key in members if not replica.is_closed(key))
+        terms = with_omitted_terms(terms, replica.genesis, members)
     following, first = continued(replica, end, terms, commits_to_totals=True)
     following = with_names(following, replica.roster, genesis.names)
     return _next_network(replica, following, first, stored)

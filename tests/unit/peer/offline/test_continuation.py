@@ -4,9 +4,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from reference.authors import TestAuthor, buy
 from support.store_files import tamper
+from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.log.entry import signed_header
+from gossipbook.log.fork import prove_fork
 from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.replica.stored import NEVER, Write
 from gossipbook.storage.sqlite.database import LogFile
@@ -60,6 +64,21 @@ def test_closed_group_stays_closed_if_the_terms_omit_its_members(tmp_path, witne
     terms = gb.Genesis("club", [TEA], witnesses=[witness.peer_id])
     made = gb.continue_network(store, path, terms)
     assert set(made.members) == {*members.values(), witness.peer_id}
+    assert gb.continue_network(store, path, terms) == made
+
+
+@virtual_time
+async def test_forked_member_is_left_out_if_the_terms_omit_the_members(tmp_path):
+    store, path, host = tmp_path / "0.db", tmp_path / "next.network", KEYS[0].peer_id
+    old = CLUB.changed(witnesses=[host])
+    branches = [signed_header(TestAuthor(3, old).write(buy(price))) for price in (1, 2)]
+    with closing(LogFile(store, old, host)) as file:
+        file.append(Write(votes_from=1, proofs=[prove_fork(old.network_id, *branches)]))
+    async with gb.open_peer(old, KEYS[0], store=store, alone=True) as peer:
+        await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    terms = gb.Genesis("club", [TEA], witnesses=[host])
+    made = gb.continue_network(store, path, terms)
+    assert set(made.members) == {key.peer_id for key in KEYS[:3]}
     assert gb.continue_network(store, path, terms) == made
 
 
