@@ -14,8 +14,10 @@ repairs any lost message. A peer that holds no name sends none.
 
 Only requested pages are read. All links take turns under one rate limit for reading, and one for
 serving. So however many keys and links a liar has, it cannot raise the rate at which names are
-verified, stored or passed on. Nor do names crowd out orders on a line that all links share,
-although a new link with another root is read from its beginning.
+verified, stored or passed on. Nor do names crowd out orders on a line that all links share.
+
+A peer that returns lacks mostly the newest names. So it skips about as many of a new link's claims
+as it holds itself, and reads those only if the roots still differ afterwards.
 """
 
 from collections.abc import Iterable
@@ -43,6 +45,9 @@ CLAIMS_AT_ONCE = 2 * PAGE_CLAIMS
 """The rate limit in each direction, over all links. Claims with short names then take under half of
 the slowest line, and a burst is a small frame (``overlay/allowance.py``).
 """
+
+OVERLAP_CLAIMS = PAGE_CLAIMS // 2
+"""How many fewer claims are skipped than we hold, since two peers get names in different orders."""
 
 FAIR_TURN = 4
 """One of this many requests goes to the link that has waited longest, so a liar starves nobody. The
@@ -110,6 +115,7 @@ class _Progress:
     """How far we have read one link's names, and when it has last had our summary."""
 
     read_serial: int = 0
+    has_skipped: bool = False
     latest: NameSummary = NO_NAMES
     requested_us: int | None = None
     """When we requested the page that is outstanding, if any is."""
@@ -211,10 +217,14 @@ class NameExchange(Component):
         if self._replica.genesis.members is not None:
             return  # the members of a closed group have their names from the network file
         progress = self._progress[link]
+        if progress.latest is NO_NAMES:
+            progress.read_serial = max(0, min(len(self._names), summary.serial) - OVERLAP_CLAIMS)
+            progress.has_skipped = progress.read_serial > 0
         progress.latest = summary
         self._admit(progress, ())
-        if progress.unread_count <= 0 and self._may_have_room(progress):
+        if progress.unread_count <= 0 and (progress.has_skipped or self._may_have_room(progress)):
             progress.read_serial, progress.waiting, progress.logs_at_refusal = 0, (), None
+            progress.has_skipped = False
         self._skip_if_equal(progress)
         if progress.requested_us is None or self._outbox.now_us >= progress.requested_us + RETRY_US:
             self._turns[link.id] = None
@@ -224,6 +234,7 @@ class NameExchange(Component):
         """Count a link's names as read if we hold the same, from whichever link."""
         if progress.unread_count >= 0 and progress.latest.root == self._names.root:
             progress.read_serial, progress.logs_at_refusal = progress.latest.serial, None
+            progress.has_skipped = False
 
     def _may_have_room(self, progress: _Progress) -> bool:
         """Return whether a key whose name we have dropped may have begun a log since."""

@@ -84,14 +84,16 @@ async def test_names_reach_peers_that_are_not_linked_over_lossy_links():
                 await trio.sleep(1)
 
 
+def visitors_claims():
+    visitors = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(300)]
+    return [NameClaim.sign(own, "guest", version=0, network_id=TEA.network_id) for own in visitors]
+
+
 @pytest.mark.long
 def test_names_of_past_visitors_do_not_crowd_a_shared_uplink():
     cluster = Cluster(TEA, peers=9, link=gb.Link(0.02, tcp=True))
     *regulars, laptop = cluster.peers
-    visitors = [gb.Keypair.from_seed(number.to_bytes(32)) for number in range(300)]
-    claims = [
-        NameClaim.sign(own, "guest", version=0, network_id=TEA.network_id) for own in visitors
-    ]
+    claims = visitors_claims()
     cluster.run_for(3)
     for peer in cluster.peers:
         cluster.leave(peer.index)
@@ -120,6 +122,28 @@ def test_names_of_past_visitors_do_not_crowd_a_shared_uplink():
     assert max(delays_s) < 5, "orders and pings wait behind the names"
     assert len(laptop.replica.announced_names) == len(claims)
     assert laptop.statistics().gossip.received_bytes["Names"] < 2 * 112 * len(claims)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("missed", "within_s"), [(slice(299, 300), 2), (slice(260, 300), 8), (slice(0, 1), 60)]
+)
+def test_peer_that_returns_reads_the_newest_names_first(missed, within_s):
+    cluster = Cluster(TEA, peers=4, link=gb.Link(0.02, tcp=True))
+    *regulars, laptop = cluster.peers
+    claims = visitors_claims()
+    cluster.run_for(3)
+    for peer in cluster.peers:
+        cluster.leave(peer.index)
+        peer.store.names.update({claim.key: claim.encode() for claim in claims})
+    for lacking in claims[missed]:
+        del laptop.store.names[lacking.key]
+    for peer in regulars:
+        cluster.restart(peer.index)
+    cluster.run_for(10)
+    cluster.restart(laptop.index)
+    cluster.run_for(within_s)
+    assert len(laptop.replica.announced_names) == len(claims)
 
 
 @virtual_time
