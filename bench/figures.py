@@ -22,6 +22,8 @@ class Table:
     """The compared measures. For each of them, less must be better."""
     only: Mapping[str, Sequence[object]] = field(default_factory=dict)
     """The values of settings that select the compared rows. By default, all are compared."""
+    seeds: int = 1
+    """The seeds of the first comparison. A share of rare events means nothing with few."""
 
     def scenario(self) -> Scenario:
         """Return the command's scenario, with one case for each compared row."""
@@ -57,8 +59,9 @@ TABLES = [
     ),
     Table(
         "takenback --set load.orders_per_s=10 --set link.loss=0,0.03,0.1 --set link.tcp=true "
-        "--seeds 5",
+        "--seeds 20",
         ["all_s", "taken_back_0s"],
+        seeds=20,
     ),
     Table("survivors", ["all_s"], {"case": ["90 % crash", "90 % crash at rest"]}),
     Table("churn --seeds 2", ["worst_final_s", "slowest_stop_s"], {"case": ["the autopilot"]}),

@@ -1,8 +1,8 @@
 """Finds the documented, simulated figures that are worse than in another commit.
 
-Each row of `bench/figures.py` runs with one seed. Any change of behaviour acts like another seed,
-so a row that seems worse by over a fifth is repeated with five. If its median is still that much
-worse, the command fails, unless the changelog states the regression.
+Each row of `bench/figures.py` runs with one seed, unless its table asks for more. Any change of
+behaviour acts like another seed, so a row that seems worse by over a fifth is repeated with five.
+If its median is still that much worse, the command fails, unless the changelog states that.
 """
 
 import argparse
@@ -99,8 +99,8 @@ def compare(table: Table, *, against: str, results: Path, jobs: int) -> list[Fig
 
     figures = []
     for case in scenario.cases:
-        row = figures_of(case, seeds=1)
-        if any(figure.is_worse for figure in row):
+        row = figures_of(case, seeds=table.seeds)
+        if table.seeds < CONFIRMING_SEEDS and any(figure.is_worse for figure in row):
             row = figures_of(case, seeds=CONFIRMING_SEEDS)
         figures += row
     return figures
