@@ -81,7 +81,8 @@ def continue_network(
       keeps the terms that you omit, such as its funds and trading hours. To remove one, approve a
       listing that clears it in the new network. A market that has not closed may become
       patient. Its orders then rest until the halt, unless they expire before the close. A closed
-      group stays closed: if you omit ``members``, it keeps them, and new witnesses join them.
+      group stays closed: if you omit ``members``, it keeps those that have not forked, and new
+      witnesses join them.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.
