@@ -74,7 +74,7 @@ const departureTimes = flights.map(({ begins }) => begins), placementTimes = pla
 const networkView = $("#network"), canvas = $("canvas"), context = canvas.getContext("2d");
 const nodes = peers.map((peer, index) => {
   const node = make("button", "", "peer");
-  node.append(make("b"), " ", make("span", peer.name), " ", make("code"), " ", make("small"));
+  node.append(make("b"), " ", make("span", peer.name), " ", make("small"), " ", make("code")); // the root is last, since a narrow page hides it
   node.onclick = () => { chosen = chosen === index ? null : index; draw(); };
   networkView.append(node);
   return node;
@@ -134,9 +134,9 @@ function draw() {
     node.className = `peer ${state === "forked" ? state : ""} ${letters[peer] ? "" : "absent"} ${words && state !== "cut off" && state !== "has proof" ? "marked" : ""} ${peer === 0 || peer === other ? "chosen" : ""}`;
     node.style.setProperty("--book", `var(--${letters[peer] || "line"})`);
     node.children[0].textContent = letters[peer] || "–";
-    node.children[2].textContent = comparesRoots && letters[peer] ? valueAt(roots[peer], frame) : "";
-    node.children[3].textContent = words;
-    node.setAttribute("aria-label", `${letters[peer] ? `Book ${letters[peer]}` : "No book"}: ${[peers[peer].name, node.children[2].textContent, words].filter(Boolean).join(", ")}`);
+    node.children[3].textContent = comparesRoots && letters[peer] ? valueAt(roots[peer], frame) : "";
+    node.children[2].textContent = words;
+    node.setAttribute("aria-label", `${letters[peer] ? `Book ${letters[peer]}` : "No book"}: ${[peers[peer].name, words, node.children[3].textContent].filter(Boolean).join(", ")}`);
   });
   drawBooks([0, other], letters, frame);
   drawScore([0, other], frame);
