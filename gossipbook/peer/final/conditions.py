@@ -59,9 +59,11 @@ EXPIRY_S = CLOSING_SEAL_MS / 1_000 + SEALED_WITHIN_S  # from a halt to the expir
 MESHED_WITHIN_S = 4.0  # a tunnel opens after a second or two, and the next ping reports it
 
 
+USE_SUBMIT = "use `submit`, as `place` and `bill` wait until an order counts"
+
 _WITHHELD = (
     "this host is alone, and its orders must not overtake those that members have placed "
-    "meanwhile. They count when a member links; use `submit`, as `place` and `bill` wait for that"
+    f"meanwhile. They count when a member links; {USE_SUBMIT}"
 )
 
 
@@ -427,4 +429,4 @@ async def _cause_seal(driver: Driver) -> None:
 
 def until_host_returns(name: str) -> str:
     """Return the advice for a program that waits while its sole witness is away."""
-    return f"An order counts when {name} returns; use `submit`, as `place` and `bill` wait for that"
+    return f"An order counts when {name} returns; {USE_SUBMIT}"

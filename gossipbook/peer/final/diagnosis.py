@@ -6,10 +6,16 @@ import logging
 
 from gossipbook.finality.consensus.witness_status import ONLINE_US
 from gossipbook.genesis import Genesis
+from gossipbook.gossip.framework.events import is_host_away
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.peer.final import inspection
 from gossipbook.peer.final.clock_faults import witness_clock_fault
-from gossipbook.peer.final.conditions import finality_of, until_host_returns, why_meeting_is_awaited
+from gossipbook.peer.final.conditions import (
+    USE_SUBMIT,
+    finality_of,
+    until_host_returns,
+    why_meeting_is_awaited,
+)
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.wait_notices import lan_advice
@@ -126,6 +132,8 @@ class Diagnosis:
         text = stall.tell(self._peer.name_of)
         if advice := lan_advice(self._driver):
             text += f". Or, {advice}"
+        if is_host_away(stall):
+            text += f". Meanwhile, {USE_SUBMIT}"
         return Cause(
             ("stall", seal) if self._protocol.is_linked else "outage",
             text,

@@ -369,7 +369,7 @@ async def test_call_says_that_its_order_counts_when_the_host_returns(call, obsta
     host = ann.name_of(town.bob.peer_id)
     (line,) = [line for line in town.lines if "is closing" not in line]
     assert f"the host {host} is away" in line
-    assert f"counts when {host} returns; use `submit`" in line
+    assert f"counts when {host} returns" in line and "use `submit`" in line
     assert not (is_patient and "no trade becomes final" in line)
 
 
