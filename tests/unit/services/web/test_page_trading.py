@@ -360,7 +360,7 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
         page.keyboard.press("3")
         rows = page.locator("#fills tbody tr.final")
         expect(rows).to_have_count(50)
-        expect(rows.locator("td:nth-child(2)")).to_have_text(["alice"] * 2 + ["bob"] * 48)
+        expect(rows.locator("td:nth-child(2)")).to_have_text(["you"] * 2 + ["bob"] * 48)
         _, fills = download_fills(page)
         expect(page.locator("#fills .error")).to_be_empty()
 
