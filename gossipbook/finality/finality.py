@@ -438,6 +438,9 @@ class Finality:
             record=self.vote_record,
             roll_call=roll_call,
         )
+        self.late_orders = LateOrders(
+            context, gossip, signing, stored=stored, is_log_in_doubt=roll_call.is_log_in_doubt
+        )
         self.recovery_watch = RecoveryWatch(context, peering=gossip.peering, access=self._access)
         StrandedLog(context, pings=gossip.pings, access=self._access)
         self.freshness = SealFreshness(
@@ -523,9 +526,6 @@ class Finality:
         )
         self.renewals = Renewals(context, own=own, approvals=approvals, head_check=head_check)
         self.pruning.is_history_needed = self.renewals.needs_history
-        self.late_orders = LateOrders(
-            context, peering=self._gossip.peering, own=own, head_check=head_check
-        )
         self.approval_requests = ApprovalRequests(
             context, approvals=approvals, asks_operator=not self._is_volunteer
         )

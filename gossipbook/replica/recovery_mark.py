@@ -15,8 +15,10 @@ votes to record there. So the mark takes the values just below ``NEVER``::
 ``gossip/signing/store_recovery.py`` moves a store through the stages. In each of them, a witness
 adds ``2**31`` while it lacks seals that a link has claimed (``finality/consensus/seal_claims.py``).
 
-Every store also keeps ``peers``. Under ``ROLL_CALL_KEY``, that holds no address, but the record of
-an unfinished roll call (``finality/signing/roll_call.py``), or else nothing.
+Every store also keeps ``peers``. Under two keys, that holds no address, but a record or nothing::
+
+    ROLL_CALL_KEY   an unfinished roll call (finality/signing/roll_call.py)
+    RESTORED_KEY    a restored store that has not signed yet (finality/approvals/late_orders.py)
 """
 
 from collections.abc import Mapping
@@ -27,7 +29,8 @@ from gossipbook.identity import PEER_ID_SIZE_BYTES, PeerId
 from gossipbook.replica.stored import NEVER
 
 ROLL_CALL_KEY = PeerId(bytes(PEER_ID_SIZE_BYTES))
-"""No peer has this key."""
+RESTORED_KEY = PeerId((1).to_bytes(PEER_ID_SIZE_BYTES))
+"""No peer has these keys."""
 
 COPY_ID_SIZE_BYTES = 8
 
@@ -114,8 +117,9 @@ class RollCallRecord(NamedTuple):
 
 
 def addresses_in(peers: Mapping[PeerId, bytes]) -> dict[PeerId, bytes]:
-    """Return a store's ``peers`` without the record of a roll call."""
-    return {key: address for key, address in peers.items() if key != ROLL_CALL_KEY}
+    """Return a store's ``peers`` without the records of a recovery."""
+    records = ROLL_CALL_KEY, RESTORED_KEY
+    return {key: address for key, address in peers.items() if key not in records}
 
 
 def is_marked_lost(votes_from: int) -> bool:

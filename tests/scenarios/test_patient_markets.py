@@ -56,6 +56,9 @@ class Club:
         options |= {"store": self._stores[name], "transport": transport, "bootstrap": others}
         return gb.open_peer(self.genesis, KEYS[name], **options)
 
+    def lose_store(self, name):
+        self._stores[name] = gb.MemoryStore()
+
     @asynccontextmanager
     async def meeting(self, *names, at):
         await trio.sleep_until(at * 60)
@@ -263,6 +266,41 @@ async def test_member_that_meets_no_witness_signs_nothing_unasked():
     async with club.meeting("bob", "cat", at=11) as (bob, _):
         await trio.sleep(30)
         assert bob.can_submit and bob.replica.head(bob.peer_id).length == 0
+
+
+async def lose_store_after_ordering_at_cat(club):
+    async with club.meeting("bob", "cat", at=1) as (bob, cat):
+        await bob.submit(buy(3), retry=True)
+        await cat.submit(sell(3), retry=True)
+    club.lose_store("bob")
+
+
+@pytest.mark.parametrize("witnesses", [("ann",), ("ann", "cat", "dan")])
+@pytest.mark.parametrize("recovers_at", [5, 11], ids=["before the close", "after it"])
+async def test_recovered_store_signs_no_marker_over_an_order_that_the_witness_lacks(
+    witnesses, recovers_at
+):
+    club = await founded(witnesses)
+    await lose_store_after_ordering_at_cat(club)
+    await trio.sleep_until(recovers_at * 60)
+    async with club.laptop("ann", alone=True), club.laptop("bob", rejoin=True) as bob:
+        await trio.sleep(90)
+        assert bob.can_submit
+    await club.meet("ann", "bob", at=14)
+    async with club.meeting(*KEYS, at=15) as (ann, *_):
+        assert not ann.proofs()
+        assert result(ann) == {"bob": 3, "cat": -3}
+
+
+async def test_recovered_store_signs_markers_again_once_its_user_has_signed():
+    club = await founded()
+    await lose_store_after_ordering_at_cat(club)
+    await club.meet("ann", "cat", at=2)
+    async with club.laptop("ann", alone=True), club.laptop("bob", rejoin=True) as bob:
+        await bob.place(buy(1), retry=True)
+    await club.meet(*KEYS, at=11)
+    async with club.meeting("ann", at=12) as (ann,):
+        await ann.approve(HALT, wait=True)
 
 
 async def test_without_a_close_only_linked_members_are_heard():

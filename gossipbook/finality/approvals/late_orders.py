@@ -11,24 +11,28 @@ his orders from before it. If he has signed none, his peer signs a *close marker
 effect. The record of who has been online is thus replicated: it survives a restart and a state
 sync, and every witness has it.
 
-Only a link to a witness causes a marker. Other members may be as outdated as an old copy of Bob's
-store, and merely opening that copy must not fork his key.
+Merely opening an old copy of Bob's store must not fork his key. So only a link to a witness causes
+a marker, since other members may be as outdated as that copy. Even the witness lacks an order that
+he gave only to Cat. So a store that is known to be lost, restored or copied signs no marker until
+Bob himself has signed from it. The store records that, since he may restore it long before a close.
 """
 
 from bisect import bisect_right
 
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.genesis import Genesis, Market
+from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Submit
 from gossipbook.gossip.overlay.link import Link
-from gossipbook.gossip.overlay.peering import Peering
-from gossipbook.gossip.signing.head_check import HeadCheck
-from gossipbook.gossip.signing.own_log import OwnLog
+from gossipbook.gossip.signing.components import Signing
+from gossipbook.gossip.signing.first_state import has_patient_market
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.ids import LogId
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
+from gossipbook.replica.recovery_mark import RESTORED_KEY
+from gossipbook.replica.stored import StoredState
 
 RETRY_US = 10_000_000
 """The pause before a marker that the store or the clock has refused is submitted again."""
@@ -38,13 +42,23 @@ class LateOrders(FinalityComponent):
     """Signs this peer's close markers, and reads those of the other members."""
 
     def __init__(
-        self, context: Context, *, peering: Peering, own: OwnLog, head_check: HeadCheck
+        self,
+        context: Context,
+        gossip: Gossip,
+        signing: Signing,
+        *,
+        stored: StoredState,
+        is_log_in_doubt: bool,
     ) -> None:
         super().__init__(context)
-        self._peering = peering
-        self._own = own
-        self._head_check = head_check
+        self._peering = gossip.peering
+        self._write_queue = gossip.write_queue
+        self._own = signing.own
+        self._head_check = signing.head_check
+        self._is_restored = is_log_in_doubt or bool(stored.peers.get(RESTORED_KEY))
+        self._has_recorded = False  # in this run: a store drops its least recent rows of peers
         self._genesis: Genesis | None = None
+        self._is_patient = False
         self._closes_ms: list[int] = []  # of its markets that await their halt, in order
         self._retry_us = 0
 
@@ -54,13 +68,26 @@ class LateOrders(FinalityComponent):
         """Submit a close marker if one is due. A link's pings cause enough steps for that."""
         if (genesis := self._replica.genesis) is not self._genesis:
             self._genesis = genesis
+            self._is_patient = has_patient_market(self._replica)
             awaiting = [market for market in genesis.markets if market._awaits_halt]
             self._closes_ms = sorted(market.closes_ms for market in awaiting if market.closes)
+        if self._is_restored and self._is_patient:
+            self._record_restore()
+            return
         if not (self._closes_ms and is_caught_up and self._is_marker_due and self._may_sign):
             return
         self._retry_us = self._outbox.now_us + RETRY_US
         token = -self._outbox.next_token()  # no caller waits for the answer
         self._own.submit(Submit(token, (), NO_OP_APPROVAL), self._outbox.now_us)
+
+    def _record_restore(self) -> None:
+        """Keep the store marked as restored until this peer has signed an entry."""
+        if self._own.guard.has_signed:
+            self._is_restored = False
+            self._write_queue.add_peer(RESTORED_KEY, b"")
+        elif not self._has_recorded:
+            self._has_recorded = True
+            self._write_queue.add_peer(RESTORED_KEY, b"\x01")
 
     @property
     def _is_marker_due(self) -> bool:

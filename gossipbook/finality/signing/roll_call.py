@@ -85,9 +85,9 @@ class RollCall(FinalityComponent):
         self._past_witnesses = past_witnesses
         self._stored = stored.peers.get(ROLL_CALL_KEY, b"")
         is_in_doubt = findings.is_store_restored or bool(self._stored)
-        self._is_log_in_doubt = is_in_doubt and not findings.first_state.signs_at_once
+        self.is_log_in_doubt = is_in_doubt and not findings.first_state.signs_at_once
         has_lost_seals = bool(stored.damage) or RecoveryMark.decode(stored.votes_from) is not None
-        self.is_open = self._is_log_in_doubt or has_lost_seals or bool(self._stored)
+        self.is_open = self.is_log_in_doubt or has_lost_seals or bool(self._stored)
         """Whether the store may lack entries or seals of its key. Otherwise nobody is awaited."""
         self._heard = set(RollCallRecord.heard_by(self._copy_id, self._stored))
         self._heard_witness: PeerId | None = None
@@ -131,7 +131,7 @@ class RollCall(FinalityComponent):
         else:
             self._hear_witness()
         if self._has_recovered():
-            self.is_open = self._is_log_in_doubt = False
+            self.is_open = self.is_log_in_doubt = False
             self._heard, self._heard_witness = set(), None
             self._save(b"")
         elif self._awaited():
@@ -148,7 +148,7 @@ class RollCall(FinalityComponent):
             return set()
         if witness != self._own_id:
             may_sign = self._guard.is_member and not self._guard.has_ended
-            is_needed = self._is_log_in_doubt and self._is_closed_group and may_sign
+            is_needed = self.is_log_in_doubt and self._is_closed_group and may_sign
             return {witness} if is_needed else set()
         if not self._record.is_recovering_alone:
             return set()
@@ -208,7 +208,7 @@ class RollCall(FinalityComponent):
         return all(link.seal_number <= ours for link in self._peering.member_links())
 
     def _open(self) -> None:
-        self.is_open = self._is_log_in_doubt = True
+        self.is_open = self.is_log_in_doubt = True
 
     def _save(self, value: bytes) -> None:
         """The write follows those of the seals and entries that the heard members have sent."""

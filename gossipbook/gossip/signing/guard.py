@@ -186,6 +186,11 @@ class SigningGuard:
         return self.is_confirmed and self.is_member
 
     @property
+    def has_signed(self) -> bool:
+        """Whether this process has persisted an entry that it signed."""
+        return self._first_hlc is not None
+
+    @property
     def is_log_known(self) -> bool:
         """Whether the local log is known to hold every entry that this key has signed."""
         return self.key_state is KeyState.CONFIRMED and self._undecided is None
