@@ -16,6 +16,7 @@ from gossipbook.finality.continuation.packed_end import EndingReplica, packed_ma
 from gossipbook.finality.continuation.state import (
     End,
     can_commit,
+    carried_members,
     commit_seal,
     continued,
     current_terms,
@@ -128,10 +129,7 @@ def continue_store(
         terms = current_terms(replica)
     else:
         last_checkpoint(replica)  # may revise a market
-        members = replica.sealed.membership.members
-        if members is not None:  # a forked key stays on that list, but cannot join a continuation
-            members = tuple(key for key in members if not replica.is_closed(key))
-        terms = with_omitted_terms(terms, replica.genesis, members)
+        terms = with_omitted_terms(terms, replica.genesis, carried_members(replica))
     following, first = continued(replica, end, terms, commits_to_totals=True)
     following = with_names(following, replica.roster, genesis.names)
     return _next_network(replica, following, first, stored)

@@ -203,10 +203,18 @@ def _require_enough(
 def current_terms(replica: SealedReplica) -> Genesis:
     """Return the markets, members and witnesses with which a network has ended."""
     last_checkpoint(replica)  # may revise a market
-    membership = replica.sealed.membership
-    return replica.genesis.changed(
-        members=membership.members, witnesses=membership.witnesses, continues=None
-    )
+    members, witnesses = carried_members(replica), replica.sealed.membership.witnesses
+    if members is not None:
+        members.update(witnesses)  # so that `continued` names a forked sole witness
+    return replica.genesis.changed(members=members, witnesses=witnesses, continues=None)
+
+
+def carried_members(replica: SealedReplica) -> set[PeerId] | None:
+    """Return the members that a closed group keeps. A forked key stays on the group's list, but
+    cannot join a continuation.
+    """
+    members = replica.sealed.membership.members
+    return None if members is None else {key for key in members if not replica.is_closed(key)}
 
 
 def with_omitted_terms(

@@ -95,7 +95,8 @@ class ForkProven(_DescribedEvent):
         """Describe the event for the operator whose own key has forked."""
         return (
             f"YOUR KEY IS FORKED: {self.tell(name_of)}. Stop all peers that use it, and start one "
-            "with a new key, which the witnesses must approve if the network lists its members. "
+            "with a new key. If the network has members or funds, have the witnesses put it in the "
+            "old one's place (Replace, or `invite NAME lost-key`). "
             "A sole witness must keep one peer running instead: see its `status`"
         )
 

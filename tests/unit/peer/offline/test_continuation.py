@@ -68,7 +68,8 @@ def test_closed_group_stays_closed_if_the_terms_omit_its_members(tmp_path, witne
 
 
 @virtual_time
-async def test_forked_member_is_left_out_if_the_terms_omit_the_members(tmp_path):
+@pytest.mark.parametrize("has_terms", [True, False])
+async def test_forked_member_is_left_out_if_no_members_are_named(tmp_path, has_terms):
     store, path, host = tmp_path / "0.db", tmp_path / "next.network", KEYS[0].peer_id
     old = CLUB.changed(witnesses=[host])
     branches = [signed_header(TestAuthor(3, old).write(buy(price))) for price in (1, 2)]
@@ -76,7 +77,7 @@ async def test_forked_member_is_left_out_if_the_terms_omit_the_members(tmp_path)
         file.append(Write(votes_from=1, proofs=[prove_fork(old.network_id, *branches)]))
     async with gb.open_peer(old, KEYS[0], store=store, alone=True) as peer:
         await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
-    terms = gb.Genesis("club", [TEA], witnesses=[host])
+    terms = gb.Genesis("club", [TEA], witnesses=[host]) if has_terms else None
     made = gb.continue_network(store, path, terms)
     assert set(made.members) == {key.peer_id for key in KEYS[:3]}
     assert gb.continue_network(store, path, terms) == made
