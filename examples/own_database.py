@@ -37,6 +37,8 @@ async def main(name: str, address: str, others: list[str]) -> None:
 
 
 async def keep_in_step(peer: gb.Peer, database: sqlite3.Connection) -> None:
+    if peer.genesis.witnesses:  # its first update would lack the pruned trades
+        raise gb.UsageError("this network has witnesses; copy its trades from peer.ledger instead")
     while True:
         with suppress(gb.SubscriberLagged):  # after falling too far behind, subscribe again
             return await follow_trades(peer, database)

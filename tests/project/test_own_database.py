@@ -149,6 +149,19 @@ async def test_lost_store_does_not_empty_the_table(tmp_path, monkeypatch):
             assert rows_of(database) == trades and len(trades) == 1
 
 
+@virtual_time
+async def test_network_with_witnesses_leaves_the_table_as_it_is():
+    key = gb.Keypair.generate()
+    with closing(new_database()) as database:
+        async with gb.open_peers(gb.Genesis("one", [TEA]), 1) as (peer,):
+            await peer.submit([order("buy", 1), order("sell", 1)])
+            await keep_for_a_second(peer, database)
+        async with gb.open_peer(gb.Genesis("one", [TEA], witnesses=[key.peer_id]), key) as peer:
+            with pytest.raises(gb.UsageError, match=r"peer\.ledger"):
+                await keep_for_a_second(peer, database)
+        assert len(rows_of(database)) == 1
+
+
 def open_trader(network, name):
     genesis, transport = gb.Genesis("exchange", [TEA]), network.transport(name)
     others = {"ann", "cat"} - {name}
