@@ -70,6 +70,7 @@ from gossipbook.gossip.signing.own_log import InFlight
 from gossipbook.gossip.wiring import Components, Setup
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.recovery_mark import addresses_in
 from gossipbook.replica.stored import StoredState
 
 if TYPE_CHECKING:
@@ -476,7 +477,7 @@ class Finality:
             recovery=recovery,
             splits=splits,
         )
-        has_run = bool(stored.peers) or self._has_seal
+        has_run = bool(addresses_in(stored.peers)) or self._has_seal
         absence = Absence(
             context,
             peering=peering,

@@ -259,7 +259,10 @@ def require_all_heard(finality: Finality, market: Market) -> None:
     listed = ", ".join(names[:MAX_NAMED])
     if len(names) > MAX_NAMED:
         listed += f" and {len(names) - MAX_NAMED:,} more"
-    when = "once they have been online together with a witness"
+    when = (
+        "once they have been online together with a witness (after a restore or a move, while "
+        "they are linked to this peer)"
+    )
     if market.closes is None:
         when = "while they are linked to this peer, since it has no close"
     raise UsageError(

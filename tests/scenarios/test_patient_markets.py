@@ -292,6 +292,19 @@ async def test_recovered_store_signs_no_marker_over_an_order_that_the_witness_la
         assert result(ann) == {"bob": 3, "cat": -3}
 
 
+async def test_recovery_is_remembered_until_a_patient_market_is_listed():
+    club = await founded(patient=False)
+    await lose_store_after_ordering_at_cat(club)
+    async with club.laptop("ann", alone=True), club.laptop("bob", rejoin=True):
+        await trio.sleep(90)
+    async with club.meeting("ann", "bob", at=5) as (ann, _):
+        week = gb.Market("W2", closes=minute(6), patient=True)
+        await ann.approve(gb.ListMarket(week), wait=True)
+    await club.meet("ann", "bob", at=7)
+    async with club.meeting(*KEYS, at=8) as (ann, *_):
+        assert not ann.proofs()
+
+
 async def test_recovered_store_signs_markers_again_once_its_user_has_signed():
     club = await founded()
     await lose_store_after_ordering_at_cat(club)

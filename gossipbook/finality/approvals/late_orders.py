@@ -14,7 +14,8 @@ sync, and every witness has it.
 Merely opening an old copy of Bob's store must not fork his key. So only a link to a witness causes
 a marker, since other members may be as outdated as that copy. Even the witness lacks an order that
 he gave only to Cat. So a store that is known to be lost, restored or copied signs no marker until
-Bob himself has signed from it. The store records that, since he may restore it long before a close.
+Bob himself has signed from it. The store records that in any network with witnesses, since a
+patient market may be listed long afterwards.
 """
 
 from bisect import bisect_right
@@ -26,7 +27,6 @@ from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Submit
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.signing.components import Signing
-from gossipbook.gossip.signing.first_state import has_patient_market
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import hlc_milliseconds
 from gossipbook.log.ids import LogId
@@ -58,7 +58,6 @@ class LateOrders(FinalityComponent):
         self._is_restored = is_log_in_doubt or bool(stored.peers.get(RESTORED_KEY))
         self._has_recorded = False  # in this run: a store drops its least recent rows of peers
         self._genesis: Genesis | None = None
-        self._is_patient = False
         self._closes_ms: list[int] = []  # of its markets that await their halt, in order
         self._retry_us = 0
 
@@ -66,14 +65,13 @@ class LateOrders(FinalityComponent):
 
     def after_step(self, *, is_caught_up: bool) -> None:
         """Submit a close marker if one is due. A link's pings cause enough steps for that."""
-        if (genesis := self._replica.genesis) is not self._genesis:
-            self._genesis = genesis
-            self._is_patient = has_patient_market(self._replica)
-            awaiting = [market for market in genesis.markets if market._awaits_halt]
-            self._closes_ms = sorted(market.closes_ms for market in awaiting if market.closes)
-        if self._is_restored and self._is_patient:
+        if self._is_restored:
             self._record_restore()
             return
+        if (genesis := self._replica.genesis) is not self._genesis:
+            self._genesis = genesis
+            awaiting = [market for market in genesis.markets if market._awaits_halt]
+            self._closes_ms = sorted(market.closes_ms for market in awaiting if market.closes)
         if not (self._closes_ms and is_caught_up and self._is_marker_due and self._may_sign):
             return
         self._retry_us = self._outbox.now_us + RETRY_US
