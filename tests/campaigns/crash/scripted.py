@@ -319,8 +319,9 @@ def _corrupt_entry(path: Path) -> None:
                 "WHERE substr(authors.author, -32) = ? ORDER BY number, seq",
                 (WITNESS.peer_id,),
             ).fetchall()
-    places = [main.find(signature) for (signature,) in signatures]
-    at = next(at for at in places if at >= 0 and at // PAGE_BYTES + 1 not in renewed)
+    # A page split leaves stale copies of the rows that it moves, and nothing reads those.
+    places = [main.find(signature) for (signature,) in signatures if main.count(signature) == 1]
+    at = next(at for at in places if at // PAGE_BYTES + 1 not in renewed)
     path.write_bytes(main[:at] + bytes([main[at] ^ 1]) + main[at + 1 :])
 
 
