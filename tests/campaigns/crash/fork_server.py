@@ -24,7 +24,11 @@ TESTS = Path(__file__).parents[2]
 HANG_TIMEOUT_S = 60.0
 """The time after which a process that is still running is considered hung."""
 
-PRELOADED = ("gossipbook.peer.open_peers", "gossipbook.peer.offline.continuation")
+PRELOADED = (
+    "gossipbook.peer.open_peers",
+    "gossipbook.peer.final.runtime",
+    "gossipbook.peer.offline.continuation",
+)
 """Modules that gossipbook imports on first use, so that every forked process would import them."""
 
 
