@@ -73,8 +73,14 @@ def located(key: PeerId, number: int) -> tuple[LogId, int]:
     """Return the log and the seq of a key's entry. This is the inverse of ``numbered``."""
     if not FIRST_FURTHER_NUMBER <= number < FIRST_CLOSING_NUMBER:
         return key, number
-    tag = (number >> _SEQ_BITS).to_bytes(_TAG_BYTES, "little")
-    return FurtherLogId(tag + key), number & MAX_FURTHER_LENGTH
+    seq = number & MAX_FURTHER_LENGTH
+    return log_beginning_at(key, number - seq), seq
+
+
+@lru_cache(maxsize=4_096)
+def log_beginning_at(key: PeerId, first_number: int) -> LogId:
+    """Return the further log of a key whose first entry has this number."""
+    return FurtherLogId((first_number >> _SEQ_BITS).to_bytes(_TAG_BYTES, "little") + key)
 
 
 def is_same_log(number: int, other: int) -> bool:

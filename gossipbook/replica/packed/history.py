@@ -46,8 +46,10 @@ from gossipbook.replica.packed.summary import MarketSummary
 from gossipbook.replica.packed.unbuilt import PackedEvents
 from gossipbook.replica.retained import RetainedHistory
 
-WORK_PER_NEW_COMMAND = 32
-"""What a step of packing adds for each new command, so that few pile up until the last step."""
+WORK_PER_NEW_COMMAND = 12
+"""What a step of packing adds for each new command. More lengthens the steps of a busy market, and
+less the last one, which applies the commands that have piled up.
+"""
 
 
 @dataclass(slots=True)

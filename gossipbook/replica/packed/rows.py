@@ -12,7 +12,14 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Instruction, Placement, Replacement
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry, MergeKey
-from gossipbook.log.ids import FIRST_FURTHER_NUMBER, LogId, located, numbered
+from gossipbook.log.ids import (
+    FIRST_FURTHER_NUMBER,
+    MAX_FURTHER_LENGTH,
+    LogId,
+    located,
+    log_beginning_at,
+    numbered,
+)
 from gossipbook.replica.listed_markets import Revision
 from gossipbook.replica.packed.compression import pack_columns, unpack_columns
 
@@ -130,17 +137,16 @@ def unpack_stamps(data: bytes) -> tuple[Sequence[int], Sequence[int]]:
 
 def key_codes(keys: Iterable[Key], numbers: Mapping[LogId, int]) -> list[int]:
     """Return an integer for each key."""
-    return [
-        numbers[author] << 40 | seq << 8 | index
-        if seq < FIRST_FURTHER_NUMBER
-        else _further_code(author, seq, numbers) | index
-        for author, seq, index in keys
-    ]
-
-
-def _further_code(key: PeerId, number: int, numbers: Mapping[LogId, int]) -> int:
-    log, seq = located(key, number)
-    return numbers[log] << 40 | seq << 8
+    codes = []
+    log: LogId
+    for key, number, index in keys:  # this inlines ``located``, which would double a packing's time
+        if number < FIRST_FURTHER_NUMBER:
+            log, seq = key, number
+        else:
+            seq = number & MAX_FURTHER_LENGTH
+            log = log_beginning_at(key, number - seq)
+        codes.append(numbers[log] << 40 | seq << 8 | index)
+    return codes
 
 
 def codes_of_log(number: int) -> range:
@@ -170,5 +176,6 @@ def key_with(code: int, authors: Sequence[LogId]) -> Key:
 def logs_in(keys: Sequence[Key]) -> list[LogId]:
     """Return a sorted table with the logs of these commands, and with their keys."""
     logs: set[LogId] = {*map(itemgetter(0), keys)}
-    logs.update([located(key, seq)[0] for key, seq, _ in keys if seq >= FIRST_FURTHER_NUMBER])
+    entries = {(key, number) for key, number, _ in keys if number >= FIRST_FURTHER_NUMBER}
+    logs.update([located(key, number)[0] for key, number in entries])
     return sorted(logs)
