@@ -5,6 +5,7 @@ the process dies before it responds, the trader retries the same command until i
 """
 
 import itertools
+import shutil
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -19,7 +20,6 @@ from campaigns.e2e.folder_market import FolderMarket
 from campaigns.e2e.history import History, Violation
 from campaigns.e2e.machines import TODAY, Answer, Machine
 from campaigns.e2e.proxy import FaultProxy
-from support.geneses import with_witness_terms
 
 import gossipbook as gb
 from gossipbook.cli.demo.processes import ProcessFailed, check_stores
@@ -330,13 +330,13 @@ async def _start_founders(club: Club, software: Path, checkpoint_every: int) -> 
     members = {
         machine.name: gb.Keypair.load_or_create(machine.key).peer_id for machine in club.machines
     }
-    witnesses = members.values() if club.has_witnesses else []
-    markets = [gb.Market(symbol) for symbol in MARKETS]
-    genesis = gb.Genesis("club", markets, members, witnesses=witnesses)
-    genesis = with_witness_terms(genesis, checkpoint_every=checkpoint_every)
-    for machine in club.machines:
-        genesis.save(machine.network)
+    terms: dict[str, object] = {"members": members, "witnesses": []}
+    if club.has_witnesses:
+        terms |= {"witnesses": [*members.values()], "checkpoint_every": checkpoint_every}
     first, *others = club.machines
+    await first.create_network("club", MARKETS, terms)
+    for machine in others:
+        shutil.copy(first.network, machine.network)
     await first.start("--alone")
     async with trio.open_nursery() as nursery:
         for machine in others:

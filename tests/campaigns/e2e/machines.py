@@ -15,6 +15,7 @@ import signal
 import struct
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -134,6 +135,13 @@ class Machine:
         if result.returncode:
             raise gb.UsageError(result.stderr.decode().strip())
         return result.stdout.decode().strip()
+
+    async def create_network(self, name: str, symbols: Iterable[str], terms: Answer) -> None:
+        """Have this machine's software write its network file: an old one reads no newer format."""
+        markets = f"[gb.Market(symbol) for symbol in {[*symbols]!r}]"
+        genesis = f"gb.Genesis({name!r}, {markets}, **{terms!r})"
+        program = f"import gossipbook as gb; {genesis}.save({str(self.network)!r})"
+        await trio.run_process([sys.executable, "-P", "-c", program], env=self._environment)
 
     @property
     def _program(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Short soak tests: a rolling upgrade, incidents that need an operator, and failing links."""
+"""Short soak tests: an upgrade, incidents that need an operator, and failing links."""
 
 from functools import partial
 from pathlib import Path
