@@ -8,8 +8,6 @@ Modules, in reading order::
     the ledger                   ledger_file.py
     the cache for a quick start  cache_file.py, cached_rows.py
     reading corrupt files        salvage.py, ledger_salvage.py
+
+This file imports none of them. Two threads could otherwise deadlock on the import locks.
 """
-
-from gossipbook.storage.sqlite.store import SqliteStore
-
-__all__ = ["SqliteStore"]
