@@ -2,6 +2,8 @@
 
 import pytest
 from campaigns.crash.faulty_io import unsupported_reason
+from campaigns.fuzz.scenarios import opening, step
+from campaigns.fuzz.script import ATTACKERS, Kind, play
 from campaigns.measures.campaign import WrongMeasure
 from campaigns.table import CAMPAIGNS
 
@@ -61,11 +63,14 @@ def test_seed_that_once_failed_passes(story):
 
 @pytest.mark.long
 def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
+    crowd = b"".join(step("link_attacker", number, 2) for number in range(len(ATTACKERS)))
+    data = opening(Kind.TIGHT) + step("connect") + crowd
+    play(data)
     monkeypatch.setattr(
         "gossipbook.gossip.overlay.peering.Peering._mark_excess_links", lambda _: None
     )
     with pytest.raises(AssertionError, match="links that are not excess"):
-        CAMPAIGNS["fuzz-tiny"].play(941732559208)
+        play(data)
 
 
 @pytest.mark.long
