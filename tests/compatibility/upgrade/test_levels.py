@@ -49,17 +49,15 @@ async def test_witnesses_with_stored_votes_for_level_1_finalize_again(
     """Two witnesses are too few to consent to level 2, so their leader proposes level 1."""
     async with mixed_network(old, tmp_path) as network:
         await network.start(old, "alice")
-        leader_key = network["alice"].running.finality.consensus.voting.leader(0)
+        leader_key = network["alice"].running.consensus.voting.leader(0)
         (leader,) = [name for name in WITNESSES if KEYS[name] == leader_key]
         voters = {leader, "bob" if leader == "alice" else "alice"}
         await network.start(old, *sorted(voters))
         sold = await network[leader].submit(network.order(leader, "sell", 10, 1, "TEA"))
         await trio.sleep(1)
-        votes = {
-            name: dict(network[name].running.finality.consensus.voting.signed) for name in voters
-        }
+        votes = {name: dict(network[name].running.consensus.voting.signed) for name in voters}
         for name in voters:
-            seal = network[name].running.finality.consensus.voting.seals[votes[name][1, 0, ACCEPT]]
+            seal = network[name].running.consensus.voting.seals[votes[name][1, 0, ACCEPT]]
             assert seal.level == 1
 
         await network.upgrade(*sorted(voters))

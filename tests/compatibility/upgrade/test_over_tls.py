@@ -26,8 +26,8 @@ def in_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def open_peer(version, number, **options):
-    genesis = version.Genesis("fair", [version.Market("TEA")])
+def open_peer(version, number, witnesses=(), **options):
+    genesis = version.Genesis("fair", [version.Market("TEA")], witnesses=witnesses)
     key, transport = version.Keypair.from_seed(bytes([number]) * 32), version.TlsTransport(HERE)
     return version.open_peer(genesis, key, transport=transport, alone=True, **options)
 
@@ -64,7 +64,11 @@ async def test_dial_from_the_old_release_warns_and_is_told_the_remedy(old, caplo
 @pytest.mark.parametrize("is_relay_old", [False, True])
 async def test_tunnel_through_the_other_release_warns(old, caplog, is_relay_old):
     versions = (old, gb) if is_relay_old else (gb, old)
-    async with open_peer(versions[0], 1) as relay, open_peer(versions[1], 2) as witness:
+    witnesses = [keypair(number).peer_id for number in (2, 3)]
+    async with (
+        open_peer(versions[0], 1, witnesses) as relay,
+        open_peer(versions[1], 2, witnesses) as witness,
+    ):
         tunnel = OpenTunnel(keypair(3).peer_id, relay.peer_id, relay.address.encode(), 10_000_000)
         await witness._driver.dialer.open_tunnel(tunnel)
         assert await warned_place(caplog) == (relay.address if is_relay_old else "127.0.0.1")
