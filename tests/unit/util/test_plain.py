@@ -9,7 +9,7 @@ import inspect
 import re
 from contextlib import chdir
 from enum import Enum, IntEnum, StrEnum
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -268,6 +268,8 @@ async def stores_and_transports(call):
     joining = {"transport": network.transport(), "bootstrap": ["ben"], "checkpoint": checkpoint}
     async with call(gb.open_peer, CLUB, KEYPAIR, **joining) as peer:
         call.note(peer)
+    async with call(gb.open_peer, GENESIS, KEYPAIR, name="ann") as peer:
+        call.note(peer.name_of(peer.peer_id))
     async with call(gb.open_peer, CLUB, KEYPAIR, store="store", keep="all", seed=1) as peer:
         await peer.place(BUY)
     call(gb.continue_network, "store", "next", words=[call(gb.last_word, "store", KEYPAIR)])
@@ -456,6 +458,8 @@ def public_functions():
                 if not is_received:
                     yield value
                 for member, method in inspect.getmembers(value, inspect.isroutine):
+                    if isinstance(method, cached_property):
+                        continue  # a routine to `inspect`, but it takes no argument
                     if member[0] != "_" and "gossipbook" in (
                         getattr(method, "__module__", "") or ""
                     ):
