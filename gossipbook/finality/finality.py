@@ -440,7 +440,12 @@ class Finality:
             roll_call=roll_call,
         )
         self.late_orders = LateOrders(
-            context, gossip, signing, stored=stored, is_log_in_doubt=roll_call.is_log_in_doubt
+            context,
+            gossip,
+            signing,
+            stored=stored,
+            record=self.vote_record,
+            is_log_in_doubt=roll_call.is_log_in_doubt,
         )
         self.recovery_watch = RecoveryWatch(context, peering=gossip.peering, access=self._access)
         StrandedLog(context, pings=gossip.pings, access=self._access)

@@ -3,6 +3,7 @@ witnesses. Times are minutes from the start, and W1 closes at minute 10.
 """
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from copy import deepcopy
 from datetime import timedelta
 
 import pytest
@@ -49,15 +50,12 @@ class Club:
             checkpoint_every=checkpoint_every,
         )
         self._network = gb.MemoryNetwork(seed=1, link=gb.Link(latency=0.1))
-        self._stores = {name: gb.MemoryStore() for name in KEYS}
+        self.stores = {name: gb.MemoryStore() for name in KEYS}
 
     def laptop(self, name, **options):
         transport, others = self._network.transport(name), sorted(KEYS.keys() - {name})
-        options |= {"store": self._stores[name], "transport": transport, "bootstrap": others}
+        options |= {"store": self.stores[name], "transport": transport, "bootstrap": others}
         return gb.open_peer(self.genesis, KEYS[name], **options)
-
-    def lose_store(self, name):
-        self._stores[name] = gb.MemoryStore()
 
     @asynccontextmanager
     async def meeting(self, *names, at):
@@ -272,7 +270,7 @@ async def lose_store_after_ordering_at_cat(club):
     async with club.meeting("bob", "cat", at=1) as (bob, cat):
         await bob.submit(buy(3), retry=True)
         await cat.submit(sell(3), retry=True)
-    club.lose_store("bob")
+    club.stores["bob"] = gb.MemoryStore()
 
 
 @pytest.mark.parametrize("witnesses", [("ann",), ("ann", "cat", "dan")])
@@ -290,6 +288,20 @@ async def test_recovered_store_signs_no_marker_over_an_order_that_the_witness_la
     async with club.meeting(*KEYS, at=15) as (ann, *_):
         assert not ann.proofs()
         assert result(ann) == {"bob": 3, "cat": -3}
+
+
+async def test_old_copy_that_is_found_stale_signs_no_marker():
+    club = await founded()
+    old_copy = deepcopy(club.stores["bob"])
+    for other, at in ("ann", 1), ("cat", 2):
+        async with club.meeting(other, "bob", at=at) as (_, bob):
+            await bob.submit(buy(1), retry=True)
+    club.stores["bob"] = old_copy
+    async with club.laptop("ann", alone=True), club.laptop("bob"):
+        await trio.sleep(90)
+    await club.meet("ann", "bob", at=14)
+    async with club.meeting(*KEYS, at=15) as (ann, *_):
+        assert not ann.proofs()
 
 
 async def test_recovery_is_remembered_until_a_patient_market_is_listed():
@@ -339,7 +351,7 @@ async def test_open_network_awaits_only_the_keys_that_have_signed():
 async def test_open_network_awaits_a_key_whose_only_logs_have_ended(tmp_path, monkeypatch):
     monkeypatch.setitem(KEYS, "bob", gb.Keypair.from_seed(bytes([2]) * 32))
     club = Club((), is_open=True, patient=False)
-    club._stores = {name: tmp_path / f"{name}.db" for name in KEYS}
+    club.stores = {name: tmp_path / f"{name}.db" for name in KEYS}
     async with club.meeting("ann", "bob", at=0) as (_, bob):
         receipt = await bob.submit(buy(1))
         assert receipt.order_id.seq > 0, "a key from a seed has no pen for its first log"

@@ -21,6 +21,7 @@ patient market may be listed long afterwards.
 from bisect import bisect_right
 
 from gossipbook.finality.component import FinalityComponent
+from gossipbook.finality.signing.vote_record import VoteRecord
 from gossipbook.genesis import Genesis, Market
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
@@ -48,6 +49,7 @@ class LateOrders(FinalityComponent):
         signing: Signing,
         *,
         stored: StoredState,
+        record: VoteRecord,
         is_log_in_doubt: bool,
     ) -> None:
         super().__init__(context)
@@ -60,6 +62,7 @@ class LateOrders(FinalityComponent):
         self._genesis: Genesis | None = None
         self._closes_ms: list[int] = []  # of its markets that await their halt, in order
         self._retry_us = 0
+        record.distrust_callbacks.append(self._on_store_found_stale)
 
     # ---------------------------------------------------------------- a member's markers
 
@@ -77,6 +80,9 @@ class LateOrders(FinalityComponent):
         self._retry_us = self._outbox.now_us + RETRY_US
         token = -self._outbox.next_token()  # no caller waits for the answer
         self._own.submit(Submit(token, (), NO_OP_APPROVAL), self._outbox.now_us)
+
+    def _on_store_found_stale(self) -> None:
+        self._is_restored = True
 
     def _record_restore(self) -> None:
         """Keep the store marked as restored until this peer has signed an entry."""
