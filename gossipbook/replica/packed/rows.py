@@ -139,7 +139,7 @@ def key_codes(keys: Iterable[Key], numbers: Mapping[LogId, int]) -> list[int]:
     """Return an integer for each key."""
     codes = []
     log: LogId
-    for key, number, index in keys:  # this inlines ``located``, which would double a packing's time
+    for key, number, index in keys:  # this inlines ``located``, since it runs for every command
         if number < FIRST_FURTHER_NUMBER:
             log, seq = key, number
         else:
