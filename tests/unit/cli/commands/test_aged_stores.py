@@ -1,6 +1,5 @@
 """The commands that read a whole store give the same results if they pack it, and show progress."""
 
-import logging
 import sqlite3
 from contextlib import closing, nullcontext
 from pathlib import Path
@@ -29,8 +28,6 @@ COMMANDS = {
 def prepare(market: AgedMarket, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder.mkdir()
     monkeypatch.chdir(folder)
-    # An earlier test's `gossipbook peer` may have left its handler, which prints the time.
-    monkeypatch.setattr(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()])
     entries = [entry for author in market.authors for entry in author.entries]
     market.store_of(Path("peer.db"), entries)
     market.terms.save("terms.network")

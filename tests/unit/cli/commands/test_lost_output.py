@@ -47,17 +47,6 @@ STREAMS = {
 }
 
 
-@pytest.fixture(autouse=True)
-def _restore_logging():
-    handlers, level = LOG.handlers, LOG.level
-    LOG.handlers = [logging.NullHandler()]
-    yield
-    for handler in LOG.handlers:
-        handler.close()
-    LOG.handlers = handlers
-    LOG.setLevel(level)
-
-
 async def pipe_into_peer(*commands, as_json):
     """Return the number of failed lines, and the prices of the orders that were placed."""
     pipe = Pipe(None, as_json=as_json)

@@ -35,18 +35,6 @@ from gossipbook.cli.prompt.pipe import Pipe
 ROOT = Path(__file__).parents[4]
 GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
 SOON_S = 20.0
-_LOG = logging.getLogger("gossipbook")
-
-
-@pytest.fixture(autouse=True)
-def _restore_process_settings() -> Iterator[None]:
-    """Restore the process-wide logging and garbage collector settings that the command changes."""
-    log, thresholds, interval_s = _LOG.handlers, gc.get_threshold(), sys.getswitchinterval()
-    yield
-    _LOG.handlers = log
-    _LOG.setLevel(logging.NOTSET)
-    gc.set_threshold(*thresholds)
-    sys.setswitchinterval(interval_s)
 
 
 @dataclass

@@ -2,11 +2,9 @@
 
 import errno
 import gc
-import logging
 import os
 import socket
 import sqlite3
-import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
@@ -30,7 +28,7 @@ LISTENERS = ["--listen", "--web", "--metrics"]
 
 
 @pytest.fixture
-def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
+def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
     """Run `gossipbook peer` in this process. If the peer starts, it exits at once."""
 
     async def leave(*arguments: object) -> None:
@@ -43,15 +41,11 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
     call = ["peer", "--network", "tea.network", "--key", "me.key", "--store", "me.db"]
     call += ["--alone", "--log-level", "error"]
 
-    log = logging.getLogger("gossipbook")
-    handlers, thresholds, interval_s = log.handlers, gc.get_threshold(), sys.getswitchinterval()
     monkeypatch.setattr(gc, "collect", lambda: 0)  # slow in a process full of tests
     monkeypatch.setattr(gc, "freeze", lambda: None)
-    yield lambda *options: CliRunner().invoke(gossipbook, [*call, *options], catch_exceptions=False)
-    log.handlers = handlers
-    log.setLevel(logging.NOTSET)
-    gc.set_threshold(*thresholds)
-    sys.setswitchinterval(interval_s)
+    return lambda *options: CliRunner().invoke(
+        gossipbook, [*call, *options], catch_exceptions=False
+    )
 
 
 @pytest.fixture
