@@ -46,6 +46,17 @@ class Disk:
         return [output.token for output in self._outbox.take() if isinstance(output, Persist)]
 
 
+def test_store_counts_as_failing_only_from_a_failed_write_until_one_succeeds():
+    disk = Disk()
+    assert not disk.queue.is_failing
+    disk.save_all()
+    disk.queue.failed(*disk.tokens())
+    disk.queue.save()
+    assert disk.queue.is_failing
+    disk.queue.saved(*disk.tokens())
+    assert not disk.queue.is_failing
+
+
 def test_callback_of_an_empty_write_waits_for_the_retry_of_an_earlier_one():
     disk = Disk()
     disk.queue.save_now(Write(votes_from=3), lambda: None)
