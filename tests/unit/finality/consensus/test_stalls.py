@@ -2,6 +2,7 @@
 
 import pytest
 import trio
+from support.absent_host import group
 from support.homes import HOMES, group_of, key_of
 from support.scenario import cluster_of, events_of, limit
 from support.trio_peers import drain_events, until
@@ -183,6 +184,22 @@ def test_stall_is_reported_again_when_new_cause_persists():
     cluster.run_for(20)
     stalls = events_of(cluster, 0, gb.FinalityStalled)
     assert [stall.cause for stall in stalls] == ["offline", "faults"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("away_s", [12, 19, 26])
+def test_excused_wait_becomes_a_stall_soon_if_the_host_returns_and_cannot_seal(away_s):
+    host, member = range(2)
+    cluster = group(2, patient=True)
+    cluster.peers[member].place(limit(market="TEA"))
+    cluster.leave(host)
+    cluster.submit(member, limit(market="TEA"))
+    cluster.run_for(away_s)
+    assert not events_of(cluster, member, gb.FinalityStalled)
+    cluster.restart(host)
+    cluster.set_store_failing(host, True)
+    cluster.run_for(10)
+    assert [stall.cause for stall in events_of(cluster, member, gb.FinalityStalled)] == ["faults"]
 
 
 A, B, C, D = (gb.PeerId(bytes([number]) * 32) for number in range(4))

@@ -452,6 +452,17 @@ def test_unrequested_corrected_time_does_not_stop_a_hub_from_leading(monkeypatch
     assert errors_s(cluster) == [0] * 4
 
 
+def test_only_a_guest_with_one_link_asks_for_its_neighbours_time():
+    cluster = synchronized([0] * 3, [(0, 1), (1, 2)], witnesses=1)
+    asking = {
+        link.peer_id
+        for peer in cluster.peers
+        for link in peer.running.links
+        if link.has(StatusFlag.ONE_LINK)
+    }
+    assert asking == {cluster.peers[2].peer_id}
+
+
 def test_followed_time_is_not_passed_on():
     cluster = synchronized([0] * 3, [(0, 1), (1, 2)])
     hub = cluster.peers[1].running

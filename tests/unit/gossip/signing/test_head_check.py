@@ -7,6 +7,7 @@ from support.protocol_driver import Peer, outputs_of, ping
 
 import gossipbook as gb
 from gossipbook.gossip.fetching import News
+from gossipbook.gossip.forks import Ids
 from gossipbook.gossip.framework.interface import DropLink, TimerFired
 from gossipbook.gossip.overlay.peering import KeyInUse
 from gossipbook.gossip.overlay.pings import Ping
@@ -95,6 +96,22 @@ def test_claim_that_its_link_denies_ends_at_once_and_cannot_be_renewed():
     club.withhold(LIAR, News)
     club.reboot(LIAR)
     assert club.seconds_until(lambda: not club.can_sign(TRADER), at_most=3) is None
+
+
+@pytest.mark.parametrize("is_contradicted", [False, True])
+def test_head_that_contradicts_our_log_does_not_confirm_it(is_contradicted):
+    host, trader = range(2)
+    club = Club(2, witnesses=1)
+    club.run_for(3)
+    club.peers[trader].place(ORDER)
+    club.withhold(host, Ids)  # they would correct the head
+    if is_contradicted:
+        club.lie(
+            host, YourHead, lambda message, to: YourHead(message.head._replace(head_id=b"x" * 32))
+        )
+    club.reboot(trader)
+    waited_s = club.seconds_until(lambda: club.can_sign(trader), at_most=3)
+    assert (waited_s is None) == is_contradicted
 
 
 def test_true_claim_still_counts_after_a_false_one_has_expired():
