@@ -82,23 +82,19 @@ async def _measure(
             await host.approve(gb.ListMarket(market), wait=True)
         listed, now = host.genesis, host.now()
     _write_orders(store, listed, rounds, now)
-    async with open_host(transport=network.transport("host")) as host:
-        await host.wait_until_closed(rounds[-1])
+    open_guest = partial(gb.open_peer, GENESIS, GUEST, bootstrap=["host"], seed=2)
+    async with (
+        open_host(transport=network.transport("host")) as host,
+        open_guest(store=gb.MemoryStore(), transport=network.transport("guest")) as guest,
+    ):
+        await host.wait_until_closed(rounds[-1])  # after a restart, this needs a linked member
         assert host.replica.final_trade_count() == count * len(TRADERS) // 2
         await _halt(host, first)  # its checkpoint still has rounds that traded in its interval
-        async with gb.open_peer(
-            GENESIS,
-            GUEST,
-            store=gb.MemoryStore(),
-            transport=network.transport("guest"),
-            bootstrap=["host"],
-            seed=2,
-        ) as guest:
-            await gb.wait_until_equal([host, guest])
-            await trio.sleep(WINDOW_S)
-            idle = min([await _cost(partial(trio.sleep, WINDOW_S), meter) for _ in range(tries)])
-            busy = min([await _cost(partial(_trade, guest), meter) for _ in range(tries)])
-            halting = await _cost(partial(_halt, host, *others), meter)
+        await gb.wait_until_equal([host, guest])
+        await trio.sleep(WINDOW_S)
+        idle = min([await _cost(partial(trio.sleep, WINDOW_S), meter) for _ in range(tries)])
+        busy = min([await _cost(partial(_trade, guest), meter) for _ in range(tries)])
+        halting = await _cost(partial(_halt, host, *others), meter)
     gc.collect()
     before = meter()
     async with open_host() as host:
