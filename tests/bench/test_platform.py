@@ -21,7 +21,7 @@ from gossipbook.experiments.worlds.__main__ import execute
 
 LIKE_WINDOWS = """
 import os, signal, sys
-import trio, filelock  # must detect the real platform first
+import asyncio, trio, filelock  # must detect the real platform first
 for name in ("resource", "fcntl", "pwd", "grp", "termios"):
     sys.modules[name] = None
 for name in ("getuid", "fork", "sysconf", "killpg", "setsid", "register_at_fork"):
