@@ -21,6 +21,7 @@ from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
+from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.adversaries import encode_message  # type: ignore[attr-defined]
 
@@ -79,7 +80,7 @@ async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
         bursts, bursts_left = _bursts(genesis, settings, seed), BURSTS // 2
         while bursts_left:
             await trio.sleep(1)
-            await link.send([encode_message(News((run,))) for run in next(bursts)])
+            await link.send([FRAME_PREFIX + encode_message(News((run,))) for run in next(bursts)])
             trades = sum(total.trades for total in replica.checkpoints[-1].totals)
             bursts_left -= trades >= settings["trades"]
         await trio.sleep(2)
