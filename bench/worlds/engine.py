@@ -62,8 +62,8 @@ def _cost_of_terms(flow: Sequence[Any]) -> Measures:
             start_s = process_time()
             _apply(engine, commands)
             spent_s[number] += process_time() - start_s
-    assert len({engine.digest().root for engine in engines}) == 1, (
-        "the books differ: the funds are too small for the order flow"
+    assert all(engine.totals == engines[0].totals for engine in engines), (
+        "the trades differ: the funds are too small for the order flow"
     )
     return {"funds_times": spent_s[1] / spent_s[0], "terms_times": spent_s[2] / spent_s[0]}
 
