@@ -70,6 +70,16 @@ def forget_claimants(add, pauses, *claim, **options):
     add(pauses, *claim, **options)
 
 
+def restart_without_pause(check):
+    check._revoke_confirmation(is_mere_claim=True)
+
+
+def vote_despite_later_seals(monkeypatch):
+    """Remove the pause for a claim, and the wait for a link's backlog. Either prevents the vote."""
+    monkeypatch.setattr(Eligibility, "on_seal_number", lambda *_: None)
+    monkeypatch.setattr(Absence, "_has_reason_to_wait", lambda _: False)
+
+
 def ignore_unanimity(witnesses, needed):
     return (
         sum(witness.problem not in ("lost votes", "last word") for witness in witnesses) >= needed
@@ -93,13 +103,13 @@ SABOTAGES = {
         7,
         "host's clock",
     ),
-    "guest's claim stops her": (replaced(SoleWitness, "claim_pause_us", None), 49, "host signs"),
-    "claims pause her again": (wrapped(ClaimPauses, "add", forget_claimants), 46, "pauses"),
-    "old copy votes at once": (
-        replaced(Eligibility, "on_seal_number", lambda *_: None),
-        178,
-        "history: .* another seal",
+    "guest's claim stops her": (
+        replaced(HeadCheck, "_restart_for_claim", restart_without_pause),
+        49,
+        "host signs",
     ),
+    "claims pause her again": (wrapped(ClaimPauses, "add", forget_claimants), 46, "pauses"),
+    "old copy votes at once": (vote_despite_later_seals, 178, "history: .* another seal"),
     "promotion looks new": (
         replaced(Eligibility, "_is_seal_younger", is_admitted_by_corrected_clock),
         51,
