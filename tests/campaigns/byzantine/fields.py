@@ -66,5 +66,7 @@ FIELDS = {kind.__name__: Field("message", False) for kind in NUMBERS} | {
 EXEMPT = {
     "Votes.seals.*.id": "not sent: the receiver computes it from the other fields",
     "Seals.seals.*.0.id": "not sent: the receiver computes it from the other fields",
+    "Commands.placements.*.call_id": "not sent: the receiver takes it from the entry's client id",
+    "Commands.replacements.*.call_id": "not sent: the receiver takes it from the entry's client id",
 }
 """The fields that no run has to change, each with the reason."""
