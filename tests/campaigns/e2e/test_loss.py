@@ -88,7 +88,10 @@ async def test_lost_peer_is_dropped_and_reconnects(
 async def test_peer_killed_while_fetching_resumes_from_its_store(
     tmp_path: Path,
 ) -> None:
-    """The peer starts with an empty disk. One bootstrap address is silent, and one refuses."""
+    """The peer starts with an empty disk. One bootstrap address is silent, and one refuses.
+
+    A read by its trader would hold the prompt until the fetch has ended, so stale reads are on.
+    """
     async with open_club(tmp_path, orders_per_s=100.0) as club:
         await until_more_orders(club, 600)
         for machine in club.machines:
@@ -99,14 +102,14 @@ async def test_peer_killed_while_fetching_resumes_from_its_store(
         await empty.kill()
         empty.lose_disk()
         club.isolate([empty], Condition(bytes_per_s=20_000))
-        await club.start(empty)
+        await club.start(empty, "--stale-reads")
         with trio.fail_after(LIMIT_S):
             while (await empty.ask("status"))["entries"] < 50:
                 await trio.sleep(0.02)
         club.isolate([empty], HELD)
         await empty.ask("wait seconds 1")  # let it persist the entries that it has received
         await empty.kill()
-        await club.start(empty)
+        await club.start(empty, "--stale-reads")
         assert 50 <= (await empty.ask("status"))["entries"] < 600, "the peer was killed mid-fetch"
         club.heal()
         await until_linked([empty], 4)
