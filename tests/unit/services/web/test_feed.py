@@ -60,6 +60,23 @@ def test_own_trade_has_the_shared_name_of_its_counterparty() -> None:
     assert [trade.get("counterparty_name") for trade in trades] == [None, "wanda"]
 
 
+def test_order_that_its_authors_removal_has_voided_leaves_the_stream() -> None:
+    cluster = co_op()
+    witness, member = cluster.peers
+    stream = Stream(member)
+    cluster.partition([witness.index])
+    (receipt,) = cluster.submit(member.index, [tea("buy", "20.00", 1)])
+    assert stream.next_message()["type"] == "change"
+    assert stream.outcome(receipt.order_id) == ("open", "0", False)
+    cluster.approve(witness.index, gb.Remove(member.peer_id))
+    cluster.run_for(5)
+    cluster.heal()
+    cluster.run_for(10)
+    assert member.orders("TEA") == []
+    assert stream.next_message()["type"] == "snapshot"
+    assert stream.reader.orders == {}
+
+
 # ---------------------------------------------------------------- candles
 
 
