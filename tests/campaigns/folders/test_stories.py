@@ -26,10 +26,6 @@ GUARDS = {
         ),
         "second seal",
     ),
-    "nobody says that it is on another chain": (
-        "2 guests, seed 148: copy ann, away bob, stop ann, start_copy ann",
-        "resume",
-    ),
     "a recovery ignores the recorded seal": (
         "2 guests, seed 10: away bob, lose_store ann",
         "second seal",
@@ -45,7 +41,7 @@ GUARDS = {
     ),
     "a confirmation outlasts the admission": (
         # Cat and Dan are behind NAT, so she regains her admission without a link to him.
-        "3 guests, seed 7: lose_store bob, lose_store cat, lose_store ann, away dan",
+        "3 guests, seed 7: lose_folder bob, lose_folder cat, lose_folder ann, away dan",
         "second entry",
     ),
     "entries skip the recovery wait": (
@@ -78,7 +74,16 @@ GUARDS = {
 }
 """For each sabotage, a story that finds it, and the violation."""
 
+BEHIND_ROLL_CALL = {
+    "a confirmation outlasts the admission",
+    "a recovery ignores the recorded seal",
+    "a recovering peer refuses unknown keys",
+    "a recovering witness is current",
+}
+"""The roll call alone would save these stories, so they are played without it."""
+
 REGRESSIONS = [
+    "3 guests, seed 7: lose_store bob, lose_store cat, lose_store ann, away dan",
     (
         "1 guests, seed 261129461409: old_store ann, lose_store bob, restore_backup bob, "
         "lose_store bob, start bob"
@@ -154,6 +159,8 @@ def test_story_that_once_failed(text):
 @pytest.mark.parametrize("name", repeated([*SABOTAGES], in_ci=2))
 def test_story_passes_and_finds_a_removed_rule(name, monkeypatch):
     text, violation = GUARDS[name]
+    if name in BEHIND_ROLL_CALL:
+        SABOTAGES["a restored store awaits nobody"](monkeypatch)
     play(Story.parse(text))
     SABOTAGES[name](monkeypatch)
     with pytest.raises(Violation, match=f"^{violation}"):

@@ -166,7 +166,7 @@ class Users:
             await self._restart(machine, "it cannot verify the other chain", deleting="store")
         elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
             await market.continue_network(machine)
-        elif "reached nobody" in said and is_stuck and self._have_linked(process, others):
+        elif "reached nobody" in said and is_stuck and self._have_answered(process, others):
             await self._accept_loss(machine, "its last entries reached nobody")
         elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")
@@ -222,6 +222,13 @@ class Users:
         """Return whether these have linked, as far as they are members on the process's chain."""
         keys = {self._market.key_of(name) for name in names}
         return keys & {*process.peer.membership.members} <= {*process.peer.peers()}
+
+    def _have_answered(self, process, names):
+        """Return whether these have linked, or else have all traded. Guests behind routers cannot
+        link to each other, but pass on what they hold.
+        """
+        served = {other.machine.member for other in self._served if other.is_running}
+        return self._have_linked(process, names) or served.issuperset(names)
 
     def _awaits_only_leavers(self, process):
         """Return whether all the members that a process awaits have left for good."""
