@@ -63,17 +63,21 @@ def test_own_trade_has_the_shared_name_of_its_counterparty() -> None:
 def test_order_that_its_authors_removal_has_voided_leaves_the_stream() -> None:
     cluster = co_op()
     witness, member = cluster.peers
+    witness.place(tea("sell", "20.00", 1))
+    cluster.run_for(1)
     stream = Stream(member)
     cluster.partition([witness.index])
-    (receipt,) = cluster.submit(member.index, [tea("buy", "20.00", 1)])
-    assert stream.next_message()["type"] == "change"
-    assert stream.outcome(receipt.order_id) == ("open", "0", False)
+    (receipt,) = cluster.submit(member.index, [tea("buy", "20.00", 2)])
+    (trade,) = stream.next_message()["trades"]
+    assert stream.outcome(receipt.order_id)[0] == "open"
     cluster.approve(witness.index, gb.Remove(member.peer_id))
     cluster.run_for(5)
     cluster.heal()
     cluster.run_for(10)
     assert member.orders("TEA") == []
-    assert stream.next_message()["type"] == "snapshot"
+    message = stream.next_message()
+    assert (message["type"], message["busted"]) == ("snapshot", [trade["id"]])
+    assert [rollback["reason"] for rollback in message["reasons"]] == ["author-ended"]
     assert stream.reader.orders == {}
 
 
