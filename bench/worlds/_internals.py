@@ -8,8 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, cast
 
+from gossipbook.peer import connections
+
 if TYPE_CHECKING:
     from gossipbook.finality.finality import Finality
+
+FRAME_PREFIX: bytes = getattr(connections, "FRAME_PREFIX", b"")
+"""What a peer expects before each message on a link."""
 
 
 def finality_of(peer: Any) -> Finality:

@@ -14,14 +14,13 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
-from bench.worlds._internals import finality_of
+from bench.worlds._internals import FRAME_PREFIX, finality_of
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import keypair_of, tune_gc
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
-from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.adversaries import encode_message  # type: ignore[attr-defined]
 
