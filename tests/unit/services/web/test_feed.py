@@ -81,6 +81,22 @@ def test_order_that_its_authors_removal_has_voided_leaves_the_stream() -> None:
     assert stream.reader.orders == {}
 
 
+def test_order_that_a_fork_has_voided_leaves_the_stream() -> None:
+    cluster = gb.sim.Cluster(gb.Genesis("forked", [gb.Market("TEA")]), peers=2, watched=True)
+    author = cluster.peers[0]
+    cluster.run_for(1)
+    stream = Stream(author)
+    cluster.equivocate(author.index)
+    cluster.step()
+    (receipt,) = cluster.submit(author.index, [tea("buy", "20.00", 1)])
+    stream.next_message()
+    assert stream.outcome(receipt.order_id) == ("open", "0", False)
+    cluster.run_for(10)
+    assert author.orders("TEA") == []
+    assert stream.next_message()["type"] == "snapshot"
+    assert stream.reader.orders == {}
+
+
 # ---------------------------------------------------------------- candles
 
 
