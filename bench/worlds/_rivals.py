@@ -51,7 +51,7 @@ async def measure_rival(settings: dict[str, Any], folder: Path) -> Measures:
             f"unknown system {system!r}; use one of gossipbook, floor, {', '.join(PYSYNCOBJ)}"
         )
     if find_spec("pysyncobj") is None:
-        raise MissingFeature(f"{system}, which is not installed; run pip install -e '.[bench]'")
+        raise MissingFeature(f"{system}, which is not installed; run pip install --group bench")
     return await _measure_pysyncobj(settings, folder)
 
 

@@ -81,7 +81,7 @@ def why_unavailable() -> str | None:
             f"this scenario needs {', '.join(missing)}; on Debian, run apt-get install {packages}"
         )
     if find_spec("msgpack") is None:
-        return "this scenario needs msgpack; run pip install -e '.[bench]'"
+        return "this scenario needs msgpack; run pip install --group bench"
     probe = subprocess.run([*UNSHARE, "nft", PROBE], env=environment, capture_output=True)
     if probe.returncode:
         cause = probe.stderr.decode(errors="replace").strip()

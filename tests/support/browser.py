@@ -27,7 +27,7 @@ FAILED_REQUEST = "Failed to load resource"
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """Launch the system's browser, or skip the test."""
-    playwright = pytest.importorskip("playwright.sync_api", reason="needs gossipbook[browser]")
+    playwright = pytest.importorskip("playwright.sync_api", reason="needs the group `browser`")
     if BROWSER is None:
         pytest.skip(f"needs a browser: {', '.join(BROWSERS)}")
     playwright.expect.set_options(timeout=TIMEOUT_MS)
@@ -93,7 +93,7 @@ def serious_violations(page: Page) -> list[str]:
     includes WCAG 2.2's target-size rule, which is off by default.
     """
     axe = pytest.importorskip(
-        "axe_playwright_python.sync_playwright", reason="needs gossipbook[browser]"
+        "axe_playwright_python.sync_playwright", reason="needs the group `browser`"
     )
     options = {"resultTypes": ["violations"], "rules": {"target-size": {"enabled": True}}}
     return [

@@ -29,7 +29,7 @@ def fuzz(seed, *, count=RUN_INPUTS, minutes=0, only="all", replay=None, folder=P
         TARGETS[only].run(Path(replay).read_bytes())
         return Counter(inputs=1)
     if importlib.util.find_spec("atheris") is None:
-        raise SystemExit("atheris is not installed: run pip install -e '.[fuzz]'")
+        raise SystemExit("atheris is not installed: run pip install --group fuzz")
     names, counts = list(TARGETS) if only == "all" else [only], Counter()
     total = sum(TARGETS[name].share for name in names)
     command = [sys.executable, "-m", "campaigns.fuzz.libfuzzer"]
