@@ -1,4 +1,8 @@
-"""Helpers that divide a test's parameters among ``make test``, ``test-long`` and ``soak-tests``."""
+"""Helpers that divide a test's parameters among CI, the release check and the soaks.
+
+Parameters that only repeat a test, such as further seeds or sizes, end in ``make soak-tests``.
+Those that each test a behaviour of their own end in ``make test-release``.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import Any
@@ -10,22 +14,44 @@ def repeated(draws: Sequence[Any], *, first: int = 1, in_ci: int | None = None) 
     """Return ``draws`` as parameters for ``parametrize``. All but the first ``first`` of them are
     marked as long tests, and all but the first ``in_ci`` are left to ``make soak-tests``.
     """
-    later = []
-    for place, draw in enumerate(draws[first:], first):
-        is_soak = in_ci is not None and place >= in_ci
-        marks = [pytest.mark.long, pytest.mark.soak] if is_soak else [pytest.mark.long]
-        later.append(pytest.param(*(draw if isinstance(draw, tuple) else (draw,)), marks=marks))
-    return [*draws[:first], *later]
+    return _divided(draws, first, in_ci, pytest.mark.soak)
+
+
+def distinct(cases: Sequence[Any], *, in_ci: int) -> list[Any]:
+    """Return ``cases`` as parameters for ``parametrize``. All but the first are marked as long
+    tests, and all but the first ``in_ci`` are left to ``make test-release``.
+    """
+    return _divided(cases, 1, in_ci, pytest.mark.release)
 
 
 def soak_except(values: Collection[Any], *in_ci: Any) -> list[Any]:
     """Return ``values`` as the parameters of a long test, of which CI runs only ``in_ci``."""
-    assert all(value in values for value in in_ci), f"unknown parameter among {in_ci}"
-    return [
-        value if value in in_ci else pytest.param(value, marks=pytest.mark.soak) for value in values
-    ]
+    return _marked_except(values, in_ci, pytest.mark.soak)
+
+
+def release_except(values: Collection[Any], *in_ci: Any) -> list[Any]:
+    """Like ``soak_except``, but the release check runs the others."""
+    return _marked_except(values, in_ci, pytest.mark.release)
 
 
 def each(*rows: tuple[Any, ...]) -> list[tuple[Any, ...]]:
     """Expand rows for ``parametrize``: repeat each row for every value in its trailing list."""
     return [(*start, value) for *start, values in rows for value in values]
+
+
+def _divided(
+    values: Sequence[Any], first: int, in_ci: int | None, outside_ci: pytest.MarkDecorator
+) -> list[Any]:
+    later = []
+    for place, value in enumerate(values[first:], first):
+        is_in_ci = in_ci is None or place < in_ci
+        marks = [pytest.mark.long] if is_in_ci else [pytest.mark.long, outside_ci]
+        later.append(pytest.param(*(value if isinstance(value, tuple) else (value,)), marks=marks))
+    return [*values[:first], *later]
+
+
+def _marked_except(
+    values: Collection[Any], in_ci: Collection[Any], mark: pytest.MarkDecorator
+) -> list[Any]:
+    assert all(value in values for value in in_ci), f"unknown parameter among {in_ci}"
+    return [value if value in in_ci else pytest.param(value, marks=mark) for value in values]
