@@ -1,12 +1,12 @@
 """Real peers on a simulated network, and what one of them prints without configured logging."""
 
 import io
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, redirect_stderr
 
 import trio
 from support.protocol_driver import key
 from support.shop import ANN, BOB, ORDER
-from support.unconfigured import program_with
+from support.unconfigured import use_log_handlers
 
 import gossipbook as gb
 
@@ -41,7 +41,8 @@ class Town(AsyncExitStack):
 @asynccontextmanager
 async def open_town(witnesses=(), *, handlers=(), link=None, **terms):
     async with Town(witnesses, link, **terms) as town:
-        town.enter_context(program_with(town.stderr, handlers))
+        use_log_handlers(*handlers)
+        town.enter_context(redirect_stderr(town.stderr))
         town.bob = await town.start(BOB, "bob", alone=True)
         await town.bob.submit(ORDER)
         yield town

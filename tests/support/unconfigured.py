@@ -1,15 +1,11 @@
-"""Captures what a program prints, without the log handlers that pytest installs."""
+"""Gives a test the log handlers of a user's program, in place of those that pytest installs.
+
+The fixture ``restored_log_handlers`` undoes that after the test.
+"""
 
 import logging
-from contextlib import contextmanager, redirect_stderr
-from unittest.mock import patch
 
 
-@contextmanager
-def program_with(stderr, handlers=()):
-    with (
-        redirect_stderr(stderr),
-        patch.object(logging.root, "handlers", [*handlers]),
-        patch.object(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()]),
-    ):
-        yield
+def use_log_handlers(*handlers):
+    """Make these the only handlers. With none, the program has not configured logging."""
+    logging.root.handlers = [*handlers]

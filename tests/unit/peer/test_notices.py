@@ -5,7 +5,7 @@ import json
 import logging
 import shutil
 import subprocess
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, redirect_stderr
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -17,7 +17,7 @@ import trio
 from support.protocol_driver import key
 from support.task_backends import TaskTransport
 from support.trio_peers import as_generated, drain_events
-from support.unconfigured import program_with
+from support.unconfigured import use_log_handlers
 from support.virtual_time import real_time, run_in_virtual_time, virtual_time
 
 import gossipbook as gb
@@ -49,7 +49,8 @@ def users_transport():
 @asynccontextmanager
 async def morning(transport, stderr=None, *, handlers=(), **options):
     """Yield Bob, whose order has waited for a minute beside Ann. No witness has returned."""
-    with program_with(stderr, handlers):
+    use_log_handlers(*handlers)
+    with redirect_stderr(stderr):
         async with (
             member(transport, "ann", **options),
             member(transport, "bob", "ann", **options) as bob,
@@ -75,7 +76,8 @@ async def test_only_the_waiting_program_is_told_once_for_each_stall():
 @virtual_time
 async def test_program_that_finds_nobody_and_cannot_sign_is_told_after_a_while():
     transport, stderr = users_transport()("bob"), io.StringIO()
-    with program_with(stderr):
+    use_log_handlers()
+    with redirect_stderr(stderr):
         async with gb.open_peer(GENESIS, KEYS["bob"], transport=transport, alone=False) as bob:
             for wait_s, line_count in [(10, 0), (60, 1)]:
                 with trio.move_on_after(wait_s):
@@ -208,7 +210,8 @@ async def test_founders_program_is_told_only_if_its_market_had_the_option(
 async def see_two_forks(transport, witnesses=(), handlers=()):
     """Return what Ann's program prints when Bob and then Eve sign their first entries twice."""
     genesis, stderr = gb.Genesis("open", [TEA], witnesses=witnesses), io.StringIO()
-    with program_with(stderr, handlers):
+    use_log_handlers(*handlers)
+    with redirect_stderr(stderr):
         async with member(transport, "ann", genesis=genesis) as ann:
             for name, price in product(["bob", "eve"], [1, 2]):
                 options = {"transport": transport(f"{name} {price}"), "alone": True}
@@ -251,7 +254,8 @@ async def test_large_unpruned_history_is_reported_once(witnesses, remedies, monk
     monkeypatch.setattr(notices, "LARGE_HISTORY_BYTES", 100_000)
     genesis = gb.Genesis("club", [TEA], MEMBERS, witnesses=[MEMBERS[name] for name in witnesses])
     stderr = io.StringIO()
-    with program_with(stderr):
+    use_log_handlers()
+    with redirect_stderr(stderr):
         async with member(users_transport(), "ann", genesis=genesis) as ann:
             for expected in ([], remedies, remedies):
                 await ann.submit([ORDER] * 100)

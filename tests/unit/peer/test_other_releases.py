@@ -1,12 +1,12 @@
 """A peer warns of other link versions, and no liar floods its log or costs it a link."""
 
-import logging
 from unittest.mock import patch
 
 import pytest
 import trio
 from support.scenario import limit
 from support.trio_peers import at_address, keypair, linked_peers, raw_connection, until
+from support.unconfigured import use_log_handlers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -46,11 +46,8 @@ async def test_eight_places_are_reported_in_a_quarter_of_an_hour_and_others_late
 
 
 @pytest.mark.parametrize("frame", [NEXT_GOODBYE, b"\x81\x0b", b""])
-async def test_frame_of_another_version_warns_without_logging_and_bans_nobody(
-    frame, monkeypatch, capsys
-):
-    monkeypatch.setattr(logging.root, "handlers", [])
-    monkeypatch.setattr(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()])
+async def test_frame_of_another_version_warns_without_logging_and_bans_nobody(frame, capsys):
+    use_log_handlers()
     network = gb.MemoryNetwork()
     async with at_address(network, 1, "alice", alone=True) as alice:
         await send_other_frame(network, 2, dial="alice", frame=frame)

@@ -1,11 +1,10 @@
 """A key that is reopened without its store continues its log, or gets a warning before it signs."""
 
-import logging
-
 import pytest
 import trio
 from support.scenario import GENESIS, limit
 from support.trio_peers import keypair
+from support.unconfigured import use_log_handlers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -49,10 +48,9 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
 )
 @pytest.mark.parametrize("witness_count", [0, 1])
 async def test_unanswered_start_with_witnesses_warns_even_without_logging(
-    witness_count, is_loaded, options, wait_s, warns, tmp_path, monkeypatch, capsys
+    witness_count, is_loaded, options, wait_s, warns, tmp_path, capsys
 ):
-    monkeypatch.setattr(logging.root, "handlers", [])
-    monkeypatch.setattr(logging.getLogger("gossipbook"), "handlers", [logging.NullHandler()])
+    use_log_handlers()
     key = gb.Keypair.load_or_create(tmp_path / "key")
     genesis = GENESIS.changed(witnesses=[keypair(2).peer_id] * witness_count)
     options = {"transport": gb.MemoryNetwork().transport(), **options}

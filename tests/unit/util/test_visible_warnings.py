@@ -2,15 +2,18 @@
 
 import io
 import logging
+from contextlib import redirect_stderr
 
-from support.unconfigured import program_with
+from support.unconfigured import use_log_handlers
 
 from gossipbook.peer.event_log import EventLog
 
 
 def warn(text, *, is_configured=False):
     output = io.StringIO()
-    with program_with(output, [logging.StreamHandler(output)] if is_configured else []):
+    handlers = [logging.StreamHandler(output)] if is_configured else []
+    use_log_handlers(*handlers)
+    with redirect_stderr(output):
         EventLog(bytes(32)).notice(text, level=logging.WARNING)
     return output.getvalue()
 
