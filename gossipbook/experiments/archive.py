@@ -32,6 +32,7 @@ from typing import NamedTuple
 from zipfile import ZIP_DEFLATED, ZipFile
 
 from gossipbook import __version__
+from gossipbook.experiments.launch import SHARED
 from gossipbook.experiments.python_values import takes_function
 from gossipbook.experiments.scenario import ROOT, WORLDS, Scenario, ScenarioError
 from gossipbook.experiments.worlds._settings import PYTHON_FILE
@@ -49,6 +50,8 @@ class Code(NamedTuple):
     commit: str
     digest: str
     archive: bytes
+    shared_digest: str = ""
+    """The digest without the user's files. Runs for which it is equal share their bytecode."""
 
 
 def archive_codes(scenario: Scenario, against: Iterable[str], *, results: Path) -> list[Code]:
@@ -72,7 +75,8 @@ def archive_code(commit: str | None = None, user_files: Files | None = None) -> 
     else:
         name, package = _package_of(commit)
     files = _files_of_run(package, user_files or {})
-    return Code(name or __version__, _digest(files), _zipped(files))
+    shared = {path: data for path, data in files.items() if path.startswith(SHARED)}
+    return Code(name or __version__, _digest(files), _zipped(files), _digest(shared))
 
 
 def current_digest(scenario: Scenario, *, results: Path) -> str:

@@ -35,10 +35,14 @@ def temporary_folder(tmp_path_factory):
 @pytest.fixture
 def measure(temporary_folder, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(temporary_folder))
-    code = archive_code(None, {"ideas.py": IDEAS})
     settings = scenario.defaults("simulated") | {"peers": 1, "play": "ideas:play"}
     request = json.dumps({"world": "simulated", "settings": settings, "seed": 1, "path": []})
-    return lambda: launch.measure(code.archive, code.digest, request, lambda: False)
+
+    def measure(ideas=IDEAS):
+        code = archive_code(None, {"ideas.py": ideas})
+        return launch.measure(code.archive, code.shared_digest, request, lambda: False)
+
+    return measure
 
 
 @pytest.mark.long
@@ -49,6 +53,12 @@ def test_code_is_restored_after_the_temporary_folder_was_cleaned(measure, tempor
     file.unlink()
     shutil.rmtree(file.parent / "book")
     assert measure()["measures"] == {"file": str(file)}
+
+
+@pytest.mark.long
+def test_edit_of_a_users_file_takes_effect_with_the_same_copy_of_the_library(measure):
+    file = measure()["measures"]["file"]
+    assert measure(IDEAS.replace(b'"file"', b'"edited"'))["measures"] == {"edited": file}
 
 
 @pytest.mark.long
