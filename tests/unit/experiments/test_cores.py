@@ -1,45 +1,51 @@
 """Tests of the number of runs that a parallel study executes at a time."""
 
 import os
-import sys
-from unittest.mock import MagicMock, mock_open
+from unittest.mock import MagicMock
 
 import pytest
 
-import gossipbook as gb
-from gossipbook.experiments import scenario, study
+from gossipbook.experiments import cgroups, scenario, study
 from gossipbook.experiments.rows import Rows
 
 
 @pytest.fixture(autouse=True)
-def eight_of_many_cores(monkeypatch):
+def eight_of_many_cores(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "cpu_count", lambda: 128)
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
-    monkeypatch.delenv("LOKY_MAX_CPU_COUNT", raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 8)
+    monkeypatch.setattr(cgroups, "MEMBERSHIPS", tmp_path / "memberships")
+    monkeypatch.setattr(cgroups, "CGROUPS", tmp_path)
+
+
+def version_1(quota_us):
+    return {
+        "memberships": "2:cpuset:/other\n1:cpu,cpuacct:/job",
+        "cpu,cpuacct/job/cpu.cfs_quota_us": f"{quota_us}\n",
+        "cpu,cpuacct/job/cpu.cfs_period_us": "100000\n",
+    }
 
 
 @pytest.mark.parametrize(
-    ("quota", "expected"),
-    [("max 100000", 8), ("1600000 100000", 8), ("250000 100000", 3), ("50000 100000", 1)],
+    ("files", "expected"),
+    [
+        ({}, 8),
+        ({"memberships": "0::/", "cpu.max": "max 100000\n"}, 8),
+        ({"memberships": "0::/", "cpu.max": "1600000 100000\n"}, 8),
+        ({"memberships": "0::/", "cpu.max": "50000 100000\n"}, 1),
+        ({"memberships": "0::/a/b", "a/cpu.max": "250 100", "a/b/cpu.max": "500 100"}, 3),
+        (version_1(200_000), 2),
+        (version_1(-1), 8),
+    ],
 )
-def test_cores_are_limited_by_affinity_and_by_a_containers_quota(quota, expected, monkeypatch):
-    pytest.importorskip("loky")
-    with monkeypatch.context() as container:
-        container.setattr(os.path, "exists", lambda path: path == "/sys/fs/cgroup/cpu.max")
-        container.setattr("builtins.open", mock_open(read_data=quota))
-        cores = study._usable_cores()
-    assert cores == expected
-
-
-def test_missing_extra_is_named(monkeypatch):
-    monkeypatch.setitem(sys.modules, "loky", None)
-    with pytest.raises(gb.UsageError, match="install the extra `experiments`, or give --jobs"):
-        study._usable_cores()
+def test_cores_are_limited_by_affinity_and_by_the_lowest_quota(files, expected, tmp_path):
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert study._usable_cores() == expected
 
 
 @pytest.mark.long
 def test_parallel_study_has_a_job_for_each_usable_core(tmp_path, monkeypatch):
-    monkeypatch.setattr(study, "_usable_cores", lambda: 8)
     execute_runs = MagicMock(side_effect=InterruptedError)
     monkeypatch.setattr(study, "execute_runs", execute_runs)
     selected = scenario.from_mapping({"follow": 1, "parallel": True})
