@@ -1,4 +1,4 @@
-# The public names. Type checkers read this list, and so does `lazy_loader`.
+# The public names. Type checkers read this list, and so does `attach_stub`.
 
 from .aggregate import Aggregate as Aggregate
 from .columns import columns as columns
