@@ -4,7 +4,6 @@ import re
 import socket
 import time
 from pathlib import Path
-from subprocess import CompletedProcess
 from typing import Any
 
 import pytest
@@ -12,7 +11,8 @@ from hypothesis import Phase, seed
 from support.library_bugs import CONVERGENCE_BUGS
 from support.plain_market import Terminals, lose_store, with_free_ports
 from support.programs import run_python
-from support.prompts import dialogues_in, expect, prompts_of
+from support.prompts import dialogues_in, expect
+from support.readme_reader import Reader
 
 import gossipbook as gb
 from gossipbook.peer.offline.stored_peer import open_ledger
@@ -26,20 +26,31 @@ THOROUGH_EXAMPLES = int(re.findall(r"For a thorough test, run (\d+)", GUIDE)[0])
 
 
 @pytest.mark.long
-def test_two_terminals_and_the_app_trade_as_shown(tmp_path: Path) -> None:
-    readme = with_free_ports(README)
-    (bid,) = re.findall(r"Ann types `(.*?)`", readme)
-    ((offer, sold),) = dialogues_in(readme)[0]
-    (app,) = re.findall(r"(?m)^    cat\$ python app.py (.*)", readme)
-    (position,) = re.findall(r"(?m)^    (quantity .*)", readme)
-    (tmp_path / "app.py").write_text(APP)
-    with prompts_of(readme, tmp_path) as prompts, Terminals(tmp_path, "app.py") as apps:
-        prompts.type("ann", bid)
-        prompts.type("bob", "wait entries 1")
-        expect(prompts, "bob", offer, sold)
-        apps.start(*app.split())
-        apps.wait_for_text("cat", position)
-        expect(prompts, "bob", "fills", ["tentative"])
+def test_commands_work_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
+    reader = Reader(tmp_path)
+    reader.run(command('pip install ".[cli]"'))
+    reader.save("app.py", APP)
+    trade_in_three_terminals(reader)
+
+    reader.save("test_app.py", APP_TEST)
+    reader.run(command('pip install ".[testing]"'))
+    assert "1 passed" in reader.run(command("pytest"))
+    reader.save("app.py", APP.replace("client_id=1, ", ""))
+    assert "THE INVARIANT FAILS" in reader.run(command("pytest"), status=1)
+
+    assert len([*reader.checkout.glob("*.key")]) == 3
+    untracked = reader.files_that_git_would_add()
+    assert {name for name in untracked if not name.endswith(".out")} == {"app.py", "test_app.py"}
+
+
+@pytest.mark.long
+@pytest.mark.release
+def test_experiment_works_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
+    reader = Reader(tmp_path)
+    reader.run(command('pip install ".[experiments]"'))
+    reader.run(command("python -m bench"))
+    assert [*reader.checkout.glob("bench/results/**/convergence*.png")]
+    assert reader.files_that_git_would_add() == set()
 
 
 @pytest.mark.long
@@ -98,18 +109,6 @@ def test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery(
 
 
 @pytest.mark.long
-def test_app_passes_its_property_test(tmp_path: Path) -> None:
-    done = run_test_of_app(APP, tmp_path)
-    assert done.returncode == 0, done.stdout
-
-
-@pytest.mark.long
-def test_app_fails_its_property_test_without_a_client_id(tmp_path: Path) -> None:
-    done = run_test_of_app(APP.replace("client_id=1, ", ""), tmp_path)
-    assert done.returncode == 1 and "THE INVARIANT FAILS" in done.stdout, done.stdout
-
-
-@pytest.mark.long
 def test_convergence_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
     broken = CONVERGENCE_TEST.replace("(schedule, GENESIS)", "(schedule, GENESIS, repair=False)")
     with pytest.raises(gb.NotConverged):
@@ -155,10 +154,28 @@ def test_documented_make_targets_exist() -> None:
             assert f"\n{target}:" in makefile
 
 
-def run_test_of_app(app: str, folder: Path) -> CompletedProcess[str]:
-    (folder / "app.py").write_text(app)
-    (folder / "test_app.py").write_text(APP_TEST)
-    return run_python("-m", "pytest", "-q", "--hypothesis-seed=0", "test_app.py", cwd=folder)
+def command(beginning: str) -> str:
+    """Return the README's command that begins like this, from a line of its own or a sentence."""
+    commands = re.findall(r"(?m)^    (.+)", README) + re.findall(r"`([^`\n]+)`", README)
+    (found,) = {text for text in commands if text.startswith(beginning)}
+    return found
+
+
+def trade_in_three_terminals(reader: Reader) -> None:
+    lines = dict(re.findall(r"(?m)^    (\w+)\$ (.*)", with_free_ports(README)))
+    (bid,) = re.findall(r"Ann types `(.*?)`", README)
+    ((offer, sold),) = dialogues_in(README)[0]
+    (position,) = re.findall(r"(?m)^    (quantity .*)", README)
+    with Terminals(reader.checkout) as terminals:
+        for name in "ann", "bob":
+            terminals.open(name, lines[name].split(), reader.environment)
+            terminals.type(name, "wait caught-up")
+        terminals.type("ann", bid)
+        terminals.type("bob", "wait entries 1")
+        expect(terminals, "bob", offer, sold)
+        terminals.open("cat", lines["cat"].split(), reader.environment)
+        terminals.wait_for_text("cat", position)
+        expect(terminals, "bob", "fills", ["tentative"])
 
 
 def run_convergence_test(

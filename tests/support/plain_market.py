@@ -30,13 +30,17 @@ class Terminals(ExitStack):
 
     def start(self, name, *addresses, prefix=()):
         command = [*prefix, sys.executable, self._program, name, *addresses]
-        options = {"cwd": self._folder, "env": os.environ | {"PYTHONPATH": str(ROOT)}}
+        self.open(name, command, os.environ | {"PYTHONPATH": str(ROOT)})
+        self.order_count += ORDERS_PER_START
+
+    def open(self, name, command, environment):
+        """Run any command in a new terminal."""
+        options = {"cwd": self._folder, "env": environment}
         with open(self._folder / f"{name}.out", "w") as output:
             process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **options)
         self.enter_context(process)
         self.callback(process.kill)
         self._running[name] = process
-        self.order_count += ORDERS_PER_START
 
     def type(self, name, line):
         keyboard = self._running[name].stdin
