@@ -49,7 +49,7 @@ def test_experiment_works_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
     reader = Reader(tmp_path)
     reader.run(command('pip install ".[experiments]"'))
     reader.run(command("python -m bench"))
-    assert [*reader.checkout.glob("bench/results/**/convergence*.png")]
+    assert (reader.checkout / "bench/results/convergence-partition.png").exists()
     assert reader.files_that_git_would_add() == set()
 
 
