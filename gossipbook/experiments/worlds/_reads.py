@@ -42,15 +42,12 @@ class Reads:
     def _record(self, file: Any, *, is_write: bool) -> None:
         if isinstance(file, int):  # a descriptor, which is open already
             return
-        path = os.path.abspath(os.fsdecode(file))
-        if path.endswith(".pyc"):
-            with suppress(ValueError):  # not in a cache
-                path = source_from_cache(path)
-        self._is_input.setdefault(path, not is_write)
+        # This runs within imports, so it must use no name whose own import may be lazy and pending.
+        self._is_input.setdefault(os.path.abspath(os.fsdecode(file)), not is_write)
 
     def unarchived(self) -> list[str]:
         """Return the files outside the run's archive, the installed libraries and the system."""
-        paths = [Path(path) for path, is_input in self._is_input.items() if is_input]
+        paths = [_source_of(path) for path, is_input in self._is_input.items() if is_input]
         others = {path for path in paths if path.is_file() and not self._is_known(path)}
         for folder in map(Path, sys.path):
             if any(path.is_relative_to(folder) for path in others):
@@ -65,6 +62,14 @@ class Reads:
         if LIBRARY_FOLDERS.intersection(target.parts):  # also those of another environment
             return True
         return any(map(target.is_relative_to, self._known))
+
+
+def _source_of(path: str) -> Path:
+    """Return the module that a file of cached bytecode stands for, or else the file itself."""
+    if path.endswith(".pyc"):
+        with suppress(ValueError):  # not in a cache
+            return Path(source_from_cache(path))
+    return Path(path)
 
 
 def _system_folders() -> list[str]:
