@@ -10,7 +10,7 @@ from gossipbook.experiments import command_line
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_peers_and_loss_options_run_the_spread_scenario(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

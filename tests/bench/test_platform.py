@@ -43,7 +43,7 @@ def coarse_clock(name: str) -> Any:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_scenario_runs_and_all_harnesses_load_without_posix_calls(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     (tmp_path / "sitecustomize.py").write_text(LIKE_WINDOWS)

@@ -4,7 +4,7 @@ import importlib.util
 import sys
 
 import pytest
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.experiments import scenario
 from gossipbook.experiments.command_line import main
@@ -26,7 +26,7 @@ OTHERS = [name for name in scenario.names() if name not in IN_CI]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", repeated(IN_CI + OTHERS, in_ci=len(IN_CI)))
+@pytest.mark.parametrize("name", distinct(IN_CI + OTHERS, in_ci=len(IN_CI)))
 def test_scenario_produces_every_measure_that_it_shows(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

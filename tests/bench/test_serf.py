@@ -48,7 +48,7 @@ def test_both_systems_deliver_every_event_and_are_metered():
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(("story", "events"), [("failure", 10), ("partition", 20)])
 def test_peers_deliver_the_events_of_a_fault(story, events):
     measures = measure(story=story, fault_s=6.0, limit_s=15.0)

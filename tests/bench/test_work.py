@@ -89,7 +89,7 @@ def test_scenario_has_every_workload_and_refuses_others():
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("name", work.WORKLOADS)
 def test_counts_agree_between_processes_with_different_hash_seeds(name):
     settings = {"workload": name, "scale": 0.25}
@@ -104,7 +104,7 @@ def test_counts_agree_between_processes_with_different_hash_seeds(name):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="--against needs a checkout")
 def test_command_prints_the_comparison(tmp_path, capsys):
     options = ["--small", "--set", "workload=lone", "--against", "HEAD", "--results", str(tmp_path)]

@@ -61,7 +61,7 @@ def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) 
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_protocol_guides_property_test_finds_the_bug_and_passes_its_mend(tmp_path: Path) -> None:
     code = code_of("guides/protocols.md").partition("for protocol in Lazy")[0]
     code = code.replace("max_examples=30", "max_examples=10, derandomize=True")
@@ -182,7 +182,7 @@ def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_site_builds_without_warnings(tmp_path: Path) -> None:
     for needed in ("sphinx", "myst_parser", "furo"):
         if importlib.util.find_spec(needed) is None:

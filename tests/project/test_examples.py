@@ -209,7 +209,7 @@ def test_example_leaves_no_command_unsent_on_slow_links(
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_property_test_catches_bot_that_ignores_open_orders(monkeypatch) -> None:
     monkeypatch.setattr(own_invariant, "open_lots", lambda peer: 0)
     with pytest.raises(AssertionError, match="the bot spent"):
@@ -231,7 +231,7 @@ def test_orders_of_absent_members_change_no_announced_result(tmp_path, monkeypat
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_share_of_orders_that_count_with_absences_is_as_the_readme_says(tmp_path: Path) -> None:
     done = run_python(ROOT / "examples/club_season.py", "--attendance", "0.8", cwd=tmp_path)
     assert done.returncode == 0, done.stderr

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from reference import rumours
 from support.programs import ROOT, run_python
-from support.repetition import repeated, soak_except
+from support.repetition import distinct, repeated, soak_except
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -135,7 +135,7 @@ def test_flood_has_maelstroms_published_figures(example, name):
     assert found == (messages, pytest.approx(worst_s, rel=0.08))
 
 
-@pytest.mark.parametrize("name", repeated([*CHALLENGES], in_ci=1))
+@pytest.mark.parametrize("name", distinct([*CHALLENGES], in_ci=1))
 def test_batches_meet_the_challenge_and_survive_a_partition(example, name):
     maelstrom = example("maelstrom")
     period_s = maelstrom.CHALLENGES[name]
@@ -189,7 +189,7 @@ def test_protocol_delivers_by_itself_and_converges_through_faults(example, name)
     assert {peer.entries for peer in cluster.run_until_converged().peers} == {3}
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_comparison_prints_a_line_for_each_protocol(tmp_path):
     done = run_python(FOLDER / "compare.py", cwd=tmp_path)
     rows = [line.split()[:2] for line in done.stdout.splitlines()[1:]]

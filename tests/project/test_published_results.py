@@ -24,7 +24,7 @@ def example(tmp_path, monkeypatch):
     return enter
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_blind_push_follows_the_residue_law(example):
     """If each informed peer pushes m times, the share s that is missed solves s = exp(-m (1 - s)).
 
@@ -47,7 +47,7 @@ def test_blind_push_follows_the_residue_law(example):
         assert measured == pytest.approx(law, abs=4 * standard_error), f"{pushes} pushes"
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_constrained_traders_reach_97_per_cent_efficiency_on_quick_links(example):
     scenario = example("zero_intelligence", "study.toml")
     for key in "sweep", "cases", "small", "show":

@@ -29,7 +29,7 @@ def python(tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_installed_study_has_the_same_results_when_resumed_and_on_dask(python, tmp_path):
     here, there = (shutil.copytree(ROOT / "examples/study", tmp_path / name) for name in "ab")
     how = {"env": OUTSIDE, "text": True, "stdout": subprocess.PIPE}

@@ -82,7 +82,7 @@ async def test_guest_buys_once_although_it_joins_twice_and_ask_halts(tmp_path):
         assert ann.genesis.market("KWH").closes == gb.HALTED
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @real_time
 async def test_host_of_the_contest_invites_closes_and_bills(tmp_path, monkeypatch):
     lines = []
@@ -100,7 +100,7 @@ async def test_host_of_the_contest_invites_closes_and_bills(tmp_path, monkeypatc
     assert first == second
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @real_time
 async def test_host_halts_and_invites_under_asyncio(tmp_path):
     async def host():

@@ -38,12 +38,12 @@ def play_generated(example, count):
     holds()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_property_holds(example):
     play_generated(example, 3)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_property_fails_without_the_budget_constraint(example):
     for index, program in example["PROGRAMS"].items():
         example["PROGRAMS"][index] = partial(program, constrained=False)

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 from support.geneses import with_witness_terms
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 from support.scenario import events_of, limit
 
 import gossipbook as gb
@@ -89,7 +89,7 @@ def longest_delay(cluster, sender, kinds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("line", "queue_s"), repeated([(SLOW, 1.6), (FAR_AND_SLOW, 3)], in_ci=1))
+@pytest.mark.parametrize(("line", "queue_s"), distinct([(SLOW, 1.6), (FAR_AND_SLOW, 3)], in_ci=1))
 def test_state_sync_at_256_kbit_has_little_overhead(line, queue_s):
     cluster = with_book(16_384, every=8_192)
     size_bytes, pong_delay = checkpoint_bytes(cluster), longest_delay(cluster, 0, {"Pong"})
@@ -221,7 +221,7 @@ def with_history(batches, batch, *, witnesses=1):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("line", repeated([SLOW, FAR_AND_SLOW], in_ci=1))
+@pytest.mark.parametrize("line", distinct([SLOW, FAR_AND_SLOW], in_ci=1))
 def test_entries_arrive_at_line_speed_without_duplicates(line):
     cluster = with_history(60, CHURN * 8)
     pong_delay = longest_delay(cluster, 0, {"Pong"})

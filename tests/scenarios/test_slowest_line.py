@@ -2,7 +2,7 @@
 
 import pytest
 from support.geneses import with_witness_terms
-from support.repetition import repeated
+from support.repetition import distinct
 from support.scenario import events_of, limit
 
 import gossipbook as gb
@@ -66,7 +66,7 @@ def check_return(cluster):
     check_transfer(cluster, lambda: cluster.restart(1), bytes_per_s=4_000)
 
 
-@pytest.mark.parametrize("witnesses", repeated([0, 1], in_ci=1))
+@pytest.mark.parametrize("witnesses", distinct([0, 1], in_ci=1))
 @pytest.mark.parametrize(
     ("known", "orders", "count"),
     [(0, BATCH, 14), (1, BATCH, 14), (0, SINGLE, 400)],
@@ -92,7 +92,7 @@ def test_returning_peer_fetches_a_backlog_of_seals_once():
     check_return(cluster)
 
 
-@pytest.mark.parametrize("witnesses", repeated([0, 1], in_ci=1))
+@pytest.mark.parametrize("witnesses", distinct([0, 1], in_ci=1))
 @pytest.mark.parametrize(("bytes_per_s", "quiet_s"), [(4_000, 1), (4_000, 25), (16_000, 1)])
 def test_burst_of_pushes_closes_no_link(witnesses, bytes_per_s, quiet_s):
     cluster = pair(witnesses)

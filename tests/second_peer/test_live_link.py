@@ -17,11 +17,12 @@ from compatibility.vectors.files import market_state
 from reference.authors import START_MS
 from second_peer.flow import Author, make_genesis
 from second_peer.process import NodePeer, listener_pem, open_node_peer
+from support.repetition import soak_except
 
 import gossipbook as gb
 from gossipbook.book.payload import decode_payload, user_command
 
-pytestmark = [pytest.mark.long, pytest.mark.soak]
+pytestmark = [pytest.mark.long, pytest.mark.release]
 
 ENTRIES = 375
 """The entries of the old history, and again of live trading: about 6,000 commands together."""
@@ -29,7 +30,7 @@ ENTRIES = 375
 POLL_S = 0.2
 
 
-@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize("seed", soak_except(range(1, 11), 1))
 def test_second_peer_and_python_peers_reach_equal_books(seed: int, tmp_path: Path) -> None:
     async def main() -> None:
         with trio.fail_after(300):

@@ -15,7 +15,7 @@ import pytest
 import trio
 from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.lockstep import Cancelling, Lockstep, finish, run_steps
-from support.repetition import repeated
+from support.repetition import distinct
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -34,7 +34,7 @@ WRITES = {"submit", "place", "cancel_orders", "approve", "withdraw_approvals"}
 
 WAYS_IN_CI = ["twice", "scope"]
 OTHER_WAYS = [way for way in Cancelling.WAYS if way not in WAYS_IN_CI]
-every_way = pytest.mark.parametrize("way", repeated(WAYS_IN_CI + OTHER_WAYS, in_ci=len(WAYS_IN_CI)))
+every_way = pytest.mark.parametrize("way", distinct(WAYS_IN_CI + OTHER_WAYS, in_ci=len(WAYS_IN_CI)))
 
 
 def test_every_awaitable_of_the_module_is_covered():

@@ -10,7 +10,7 @@ from campaigns.blackbox.floods import (
     check_case,
 )
 from campaigns.blackbox.history import Violation
-from support.repetition import soak_except
+from support.repetition import release_except
 
 from gossipbook.finality.signing.backpressure import SealBackpressure
 from gossipbook.finality.signing.fair_share import FloodWatch, Throttle
@@ -25,7 +25,7 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("name", soak_except(CASES, "requotes"))
+@pytest.mark.parametrize("name", release_except(CASES, "requotes"))
 def test_others_trade_and_the_bot_can_cancel_during_its_flood(name):
     counts = check_case(CASES[name])
     assert counts["final orders beside a runaway bot"] > 10, counts

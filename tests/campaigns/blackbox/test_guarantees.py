@@ -15,7 +15,7 @@ from campaigns.blackbox.run import (
     patient_cases,
 )
 from support.endings import ENDINGS
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, Leave, MarketListing, Partition, RunFor
@@ -48,7 +48,7 @@ def test_guarantees_hold_under_all_default_faults():
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "effect"),
-    repeated(
+    distinct(
         [
             ("lost_store", "wipes"),
             ("disk_full", "refusals"),
@@ -95,7 +95,7 @@ def test_guarantees_hold_however_programs_stop():
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_subscribers_lose_no_trade_at_a_listing():
     counts = check_cases(cases(("listing",)), draws=6, draw_seed=4)
     assert counts["new symbols"] and counts["finer units"] and counts["orders in later revisions"]
@@ -116,7 +116,7 @@ def test_member_recovers_its_trades_after_being_offline_during_listings():
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_guarantees_hold_with_funds_and_hours():
     counts = check_cases(cases_with_funds(), draws=12, draw_seed=7)
     effects = "trades", "insufficient-funds", "market-closed", "changes of hours", "closes"

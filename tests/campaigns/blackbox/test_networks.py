@@ -10,7 +10,7 @@ from gossipbook.testing import Begin, Crash, End, LinkQuality, Partition, RunFor
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_guarantees_hold_behind_nat_from_start_to_end():
     counts = check_cases(cases(behind_nat=True), draws=7, draw_seed=5)
     assert counts["tunnels"] and counts["trades"], counts

@@ -13,14 +13,14 @@ from campaigns.blackbox.pauses import (
     check_case,
     play_pauses,
 )
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("role", repeated([*NETWORKS], in_ci=1))
+@pytest.mark.parametrize("role", distinct([*NETWORKS], in_ci=1))
 def test_pausing_bot_gets_current_answers(role):
     counts = check_case(Case(NETWORKS[role][0]))
     assert counts["bills of a pausing bot with trades"], counts
@@ -32,7 +32,7 @@ def test_bot_that_reads_its_book_during_pauses_gets_current_answers():
     assert check_case(case)["pauses of the bot"] > 4
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_each_call_outlasts_a_pause_in_drawn_cases():
     calls = "wait_until_caught_up", "wait_until_closed", "bill", "approve"
     counts = Counter()

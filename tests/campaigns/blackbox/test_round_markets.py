@@ -7,7 +7,7 @@ from campaigns.blackbox.history import Violation
 from campaigns.blackbox.round_markets import LOBBY, check_case, guide_loops
 from campaigns.blackbox.run import Case, case_of
 from support.programs import ROOT
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook import testing
@@ -19,7 +19,7 @@ def test_each_loop_has_at_most_ten_lines():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("peers", "witnesses"), repeated([(4, 1), (5, 4)], in_ci=1))
+@pytest.mark.parametrize(("peers", "witnesses"), distinct([(4, 1), (5, 4)], in_ci=1))
 def test_bills_equal_the_ledger_despite_a_killed_host_and_cut_off_billers(peers, witnesses):
     counts = check_case(case_of(peers=peers, witnesses=witnesses, has_guests=witnesses == 1))
     assert counts["kill the host"] == counts["cut off a biller"] == 1

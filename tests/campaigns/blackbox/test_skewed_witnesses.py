@@ -23,7 +23,7 @@ def test_witnesses_that_keep_their_own_estimates_are_found(monkeypatch):
         check_case(TIED)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_guarantees_hold_under_faults_while_the_clocks_are_apart():
     counts = play_skewed_cases(1, size=3, shrink=0)
     assert counts["trades"] and counts["ClockOffset"] >= 2 * counts["schedules"], counts

@@ -9,7 +9,7 @@ from campaigns.byzantine.floods import CHECKPOINT_EVERY_IN_FLOOD
 from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
 from campaigns.fuzz.sabotage import PROTOCOL
-from support.repetition import soak_except
+from support.repetition import release_except
 
 from gossipbook.finality.signing import fair_share
 
@@ -41,7 +41,7 @@ CASES = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", soak_except(CASES, "guest ignores the flag"))
+@pytest.mark.parametrize("name", release_except(CASES, "guest ignores the flag"))
 def test_honest_author_keeps_its_rate(name):
     case, expected = CASES[name]
     outcome = play(case)

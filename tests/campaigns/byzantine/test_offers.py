@@ -7,7 +7,7 @@ from campaigns.byzantine.cluster import ByzantineCluster
 from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.finality.overlay import witness_time
 from gossipbook.sim.network import Network
@@ -26,7 +26,7 @@ CASES = [
 ]
 
 
-@pytest.mark.parametrize("case", repeated(CASES, in_ci=3))
+@pytest.mark.parametrize("case", distinct(CASES, in_ci=3))
 def test_false_offers_move_no_time_past_the_honest_clocks(case):
     outcome = play(case)
     outcome.check()

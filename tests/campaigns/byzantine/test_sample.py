@@ -21,7 +21,7 @@ from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
 from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
-from support.repetition import repeated
+from support.repetition import distinct
 
 SAMPLE = {
     "votes": staged([Rule("Votes.seals.*.time_ms", "-1"), Rule("Compare.view", "max")], "witness"),
@@ -64,7 +64,7 @@ SAMPLE = {
 }
 
 
-@pytest.mark.parametrize("name", repeated([*SAMPLE], in_ci=6))
+@pytest.mark.parametrize("name", distinct([*SAMPLE], in_ci=6))
 def test_guarantees_hold(name):
     outcome = play(SAMPLE[name])
     outcome.check()

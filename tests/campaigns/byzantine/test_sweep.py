@@ -3,16 +3,26 @@
 import pytest
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import act_shards, field_shards, play_fields, play_until_changed
-from support.repetition import soak_except
+from support.repetition import release_except
 
 pytestmark = pytest.mark.long
 
 FIELD_SHARDS = field_shards()
 ACT_SHARDS = act_shards()
 ACTS_IN_CI = "late activations, witness", "lures, member"
+ACTS_WITH_VOTES = "forked long bursts", "late activations", "levels", "misstatements", "twins"
 
 
-@pytest.mark.parametrize("shard", soak_except(FIELD_SHARDS, "signing 1"))
+def marks_of(shard):
+    """The release check plays each act in one role, and the soaks repeat it in the other."""
+    if shard in ACTS_IN_CI:
+        return []
+    act, role = shard.split(", ")
+    is_first_role = role == ("witness" if act in ACTS_WITH_VOTES else "member")
+    return [pytest.mark.release if is_first_role else pytest.mark.soak]
+
+
+@pytest.mark.parametrize("shard", release_except(FIELD_SHARDS, "signing 1"))
 def test_each_field_is_mutated_and_the_guarantees_hold(shard):
     paths = FIELD_SHARDS[shard]
     changed = set()
@@ -33,7 +43,7 @@ def test_guarantees_hold_under_every_mutation_in_both_roles(shard):
         outcome.check()
 
 
-@pytest.mark.parametrize("shard", soak_except(ACT_SHARDS, *ACTS_IN_CI))
+@pytest.mark.parametrize("shard", [pytest.param(name, marks=marks_of(name)) for name in ACT_SHARDS])
 def test_guarantees_hold_under_acts_and_honest_faults(shard):
     for case in ACT_SHARDS[shard]:
         outcome = play(case)

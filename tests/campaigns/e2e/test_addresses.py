@@ -137,7 +137,7 @@ def test_programs_follow_the_address_of_their_machine(market):
 # ---------------------------------------------------------------- a shared Wi-Fi
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_members_that_move_in_turn_stay_linked_without_discovery(market):
     market.share_wifi()
     market.seat_three()
@@ -151,7 +151,7 @@ def test_members_that_move_in_turn_stay_linked_without_discovery(market):
     assert "--lan" not in printed and "private" not in printed
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(("has_router", "idle_s"), [(True, 0), (False, 0), (True, 22)])
 def test_members_with_lan_find_each_other_in_another_subnet(market, has_router, idle_s):
     market.share_wifi()
@@ -166,7 +166,7 @@ def test_members_with_lan_find_each_other_in_another_subnet(market, has_router, 
     market.finalize_orders()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_members_that_have_all_moved_are_told_of_lan_which_reunites_them(market):
     market.share_wifi()
     market.seat_three()
@@ -189,7 +189,7 @@ def test_members_that_have_all_moved_are_told_of_lan_which_reunites_them(market)
     market.finalize_orders()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_member_that_has_missed_every_move_returns_with_a_new_invitation(market):
     market.share_wifi()
     market.start()
@@ -207,7 +207,7 @@ def test_member_that_has_missed_every_move_returns_with_a_new_invitation(market)
 # ---------------------------------------------------------------- homes
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_homes_that_advertise_names_survive_new_public_addresses(market):
     market.live_in_homes(3)
     routers = {name: market.machines[name].router for name in ("ann", "bob")}
@@ -243,7 +243,7 @@ def test_homes_that_advertise_names_survive_new_public_addresses(market):
     market.finalize_orders()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_guest_joins_five_homes_through_the_only_open_port_whose_owner_has_no_seat(market):
     market.live_in_homes(6)
     forward_port(market.machines["ann"], 7000)
@@ -274,7 +274,7 @@ def test_guest_joins_five_homes_through_the_only_open_port_whose_owner_has_no_se
 # ---------------------------------------------------------------- a VPN
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_homes_in_a_vpn_need_no_open_port_and_return_to_it_after_an_outage(market):
     if not (shutil.which("wg") and shutil.which("wireguard-go")):
         pytest.skip("it needs wg and wireguard-go")
@@ -331,7 +331,7 @@ def start_wireguard(market, machine, ip):
     return subprocess.check_output(show, text=True).strip()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_members_find_each_other_once_a_login_page_lets_them_through(market):
     market.share_wifi()
     market.start("--lan")

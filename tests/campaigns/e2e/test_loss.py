@@ -12,7 +12,7 @@ from campaigns.e2e.conditions import Condition
 from campaigns.e2e.history import History, Violation
 from campaigns.e2e.incidents import BLACKHOLED, HELD
 from campaigns.e2e.machines import Machine
-from support.repetition import repeated
+from support.repetition import distinct
 from support.virtual_time import real_time
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="proxies find diallers by /proc")
@@ -42,7 +42,7 @@ async def until_more_orders(club: Club, count: int) -> None:
 @real_time
 @pytest.mark.parametrize(
     ("loss", "has_witnesses"),
-    repeated(
+    distinct(
         [
             ("killed", True),
             ("held", False),
@@ -83,7 +83,7 @@ async def test_lost_peer_is_dropped_and_reconnects(
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @real_time
 async def test_peer_killed_while_fetching_resumes_from_its_store(
     tmp_path: Path,

@@ -37,7 +37,7 @@ table inet silence {
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_survivors_find_each_other_when_most_hosts_drop_every_packet():
     from campaigns.e2e.namespaces import Internet, why_unavailable
 

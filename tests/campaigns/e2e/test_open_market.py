@@ -12,7 +12,7 @@ import pytest
 from campaigns.e2e.namespaces import Internet, readdress, why_unavailable
 from support.plain_market import ORDERS_PER_START, Terminals, lose_store
 
-pytestmark = [pytest.mark.long, pytest.mark.soak]
+pytestmark = [pytest.mark.long, pytest.mark.release]
 
 BOOTSTRAP = {
     "ann": ("bob", "cat"),
@@ -33,7 +33,9 @@ table inet outage {
 
 
 @pytest.mark.parametrize(
-    ("visitor_count", "outage_s", "repair_s"), [(3, 20, 10), (50, 900, 90)], ids=["short", "full"]
+    ("visitor_count", "outage_s", "repair_s"),
+    [(3, 20, 10), pytest.param(50, 900, 90, marks=pytest.mark.soak)],
+    ids=["short", "full"],
 )
 def test_market_converges_after_visitors_an_outage_and_a_lost_store(
     visitor_count, outage_s, repair_s, tmp_path

@@ -78,7 +78,7 @@ def play_with_byzantine_witness(schedule, cluster_seed):
     "faults",
     [
         testing.FAULT_KINDS,
-        pytest.param(["absence", "membership", "lost_store"], marks=pytest.mark.soak),
+        pytest.param(["absence", "membership", "lost_store"], marks=pytest.mark.release),
     ],
 )
 def test_orders_become_final_after_faults_behind_nat(faults):

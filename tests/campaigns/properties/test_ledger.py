@@ -39,7 +39,7 @@ def test_patient_markets_agree_with_a_replay_of_the_logs() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_ledger_and_positions_agree_with_a_log_replay_under_all_faults() -> None:
     tally: Counter[str] = Counter()
     expected = (

@@ -237,7 +237,7 @@ def test_each_order_is_placed_exactly_once(seed: int, sealed: bool) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_scenarios_exercise_many_retries_and_lost_stores() -> None:
     tally = Counter[str]()
     for seed in range(6):

@@ -194,7 +194,7 @@ def test_client_id_is_accepted_for_a_retry_but_not_for_a_different_call(seed: in
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_scenarios_reach_pruned_orders_in_every_state() -> None:
     tally = Counter[str]()
     for seed in range(5):

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 import trio
-from support.repetition import soak_except
+from support.repetition import release_except
 from support.scenario import limit
 from support.trio_peers import keypair, until
 from support.virtual_time import real_time
@@ -45,7 +45,7 @@ async def replay(data, random):
     return data * 2
 
 
-@pytest.mark.parametrize("tamper", soak_except([drop, delay, flip, replay], drop, flip))
+@pytest.mark.parametrize("tamper", release_except([drop, delay, flip, replay], drop, flip))
 async def test_faulty_relay_causes_no_disagreement_and_no_false_blame(tamper, monkeypatch):
     random, send, tampered = Random(1), TlsLeg.send, []
 

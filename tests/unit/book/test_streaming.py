@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.book.events import Trade
 from gossipbook.book.level import Key
@@ -54,7 +54,7 @@ FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, m
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("policy", repeated(SELF_TRADE_POLICIES, in_ci=1))
+@pytest.mark.parametrize("policy", distinct(SELF_TRADE_POLICIES, in_ci=1))
 @settings(max_examples=60)
 @given(flow=FLOWS, batch_size=st.integers(1, 12))
 def test_streaming_market_matches_engine_trades_totals_and_root(

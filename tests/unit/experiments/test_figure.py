@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from support.bench_rows import ROWS, row
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.experiments import scenario
 from gossipbook.experiments.figure import draw_grid, save_figure, save_grid
@@ -27,7 +27,7 @@ CURVES = [
 LISTS = [row(link__loss=loss, delivery_s=[0.1, 0.2 + loss, 0.4]) for loss in (0.0, 0.2)]
 
 
-@pytest.mark.parametrize("ending", repeated(["png", "svg", "pdf"], in_ci=1))
+@pytest.mark.parametrize("ending", distinct(["png", "svg", "pdf"], in_ci=1))
 @pytest.mark.parametrize(
     ("rows", "wanted"),
     [

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.experiments.intervals import estimate_share, interval_rank
 from gossipbook.experiments.summary import Summary, describe_intervals, statistic_of, summarize
@@ -122,7 +122,7 @@ def failing(random, chance):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("draw", "true_share", "percents"),
-    repeated(
+    distinct(
         [
             (lambda random: clustered(random, 0.5), 0.5, (100, 100, 99)),
             (lambda random: clustered(random, 0.05), 0.05, (99, 100, 98)),

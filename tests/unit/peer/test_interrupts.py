@@ -54,7 +54,7 @@ def lines_that_fail(run, lines):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "paths", [("peer/opening", "util/contexts"), pytest.param(("peer",), marks=pytest.mark.soak)]
+    "paths", [("peer/opening", "util/contexts"), pytest.param(("peer",), marks=pytest.mark.release)]
 )
 def test_ctrl_c_at_any_line_is_a_plain_interrupt_that_ends_the_program(paths):
     assert lines_that_fail(in_memory, lines_of(in_memory, *paths)) == {}

@@ -3,7 +3,7 @@
 import pytest
 import trio
 from support.homes import group_of
-from support.repetition import repeated
+from support.repetition import distinct
 from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
@@ -20,7 +20,7 @@ def homes(count):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", repeated([20, 200], in_ci=1))
+@pytest.mark.parametrize("count", distinct([20, 200], in_ci=1))
 async def test_one_server_accepts_all_members_by_default(count):
     async with group_of(["server", *homes(count)], ["server"]) as group:
         await group.start("server", alone=True)

@@ -111,7 +111,7 @@ def play(schedule):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_bug_that_needs_a_lost_store_is_found_and_shrunk_to_that_crash():
     found = find_bug(play, CRASHES, gb.NotConverged, examples=30, shrinks=True)
     (crash,) = found.reported.faults

@@ -14,7 +14,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, initialize, rule, run_state_machine_as_test
 from support.programs import run_python
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.book.payload import to_integers
@@ -81,7 +81,7 @@ def commands_of(drawn: object) -> list[object]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     "strategy",
-    repeated(
+    distinct(
         [orders, lambda *given, **named: flows(*given, peers=2, **named), fault_schedules], in_ci=1
     ),
     ids=["orders", "flows", "fault_schedules"],
@@ -205,7 +205,7 @@ def test_cluster_machine_runs_contain_trades_and_are_checked_after_convergence()
 
 
 @pytest.mark.long
-@pytest.mark.soak  # Hypothesis shrinks the failing run
+@pytest.mark.release  # Hypothesis shrinks the failing run
 def test_failure_that_requires_convergence_shrinks_to_few_steps() -> None:
     class NobodyTradesWithOthers(RecordingMachine):
         genesis = GENESIS
@@ -306,7 +306,7 @@ def test_failure_report_shows_the_bots_calls_in_order() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_hypothesis_statistics_show_the_events(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "from gossipbook.sim.strategies import ClusterMachine\n"

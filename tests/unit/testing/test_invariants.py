@@ -9,7 +9,7 @@ import pytest
 import trio
 from hypothesis import settings
 from support.planted_bugs import find_bug, timeline_of
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 
 import gossipbook as gb
 from gossipbook import testing
@@ -172,7 +172,7 @@ def test_invariant_does_not_change_the_run(examples):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("witnesses", repeated([1, 4], in_ci=1))
+@pytest.mark.parametrize("witnesses", distinct([1, 4], in_ci=1))
 @pytest.mark.parametrize("examples", repeated([3, 50], in_ci=1))
 def test_correct_bots_raise_no_alarm_under_all_kinds_of_fault(witnesses, examples):
     def play(schedule):

@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 import trio
 from support.planted_bugs import find_bug, rate, timeline_of
+from support.repetition import soak_except
 
 import gossipbook as gb
 from gossipbook import testing
@@ -144,6 +145,7 @@ def test_bug_is_found_with_nine_of_ten_seeds(bug):
 
 
 @pytest.mark.long
-@pytest.mark.soak
-def test_correct_grocer_passes():
-    assert find_bug(partial(play, None), schedules(), (), examples=300) is None
+@pytest.mark.release
+@pytest.mark.parametrize("examples", soak_except([30, 300], 30))
+def test_correct_grocer_passes(examples):
+    assert find_bug(partial(play, None), schedules(), (), examples=examples) is None

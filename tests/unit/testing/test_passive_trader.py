@@ -68,7 +68,7 @@ def test_delivery_on_tentative_fills_is_found_with_nine_of_ten_seeds(side, witne
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(("side", "witnesses"), SETUPS)
 def test_delivery_on_final_fills_passes(side, witnesses):
     assert not fails(side, witnesses, 0, waits_for_finality=True, examples=30)

@@ -10,6 +10,7 @@ import trio
 from hypothesis import HealthCheck, Phase, find, given, settings
 from support.geneses import with_witness_terms
 from support.planted_bugs import find_bug, rate
+from support.repetition import soak_except
 from support.scenario import GENESIS
 
 import gossipbook as gb
@@ -258,7 +259,7 @@ def test_schedules_strategy_rejects_invalid_arguments(options, message):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_simulator_can_play_schedules_drawn_for_real_peers():
     genesis, kinds = with_witness_terms(GENESIS, checkpoint_every=64), Counter()
     for faults in (testing.DEFAULT_FAULTS, ["absence", "membership", "crash"]):
@@ -324,10 +325,11 @@ def test_planted_bug_is_found_with_nine_of_ten_seeds_and_shrinks_to_three_faults
 
 
 @pytest.mark.long
-@pytest.mark.soak
-def test_correct_bot_never_exceeds_its_budget():
+@pytest.mark.release
+@pytest.mark.parametrize("examples", soak_except([20, 100], 20))
+def test_correct_bot_never_exceeds_its_budget(examples):
     play = partial(never_overbuys, None)
-    assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=100) is None
+    assert find_bug(play, WITHOUT_COUNTERPARTIES, OverflowError, examples=examples) is None
 
 
 def loses_no_order(schedule, *, retry):
@@ -356,7 +358,9 @@ def test_short_program_that_does_not_retry_is_caught_with_nine_of_ten_seeds():
 
 
 @pytest.mark.long
-@pytest.mark.soak
-def test_short_program_that_retries_passes():
+@pytest.mark.release
+@pytest.mark.parametrize("examples", soak_except([20, 100], 20))
+def test_short_program_that_retries_passes(examples):
     play = partial(loses_no_order, retry=True)
-    assert find_bug(play, testing.schedules(TEA, witnesses=4), OverflowError) is None
+    schedules = testing.schedules(TEA, witnesses=4)
+    assert find_bug(play, schedules, OverflowError, examples=examples) is None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.replay.cases import read_cases
@@ -73,7 +73,7 @@ def test_reference_matching_case_gives_expected_results(case):
 
 @pytest.mark.long
 @needs_cases
-@pytest.mark.parametrize("path", repeated(FILES, in_ci=1), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", distinct(FILES, in_ci=1), ids=lambda path: path.stem)
 def test_reference_matching_cases_pass_on_five_gossiping_peers(path):
     result = CliRunner().invoke(gossipbook, ["replay", str(path), "--peers", "5"])
     assert result.exit_code == 0, result.stderr

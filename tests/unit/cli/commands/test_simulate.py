@@ -4,7 +4,7 @@ import json
 
 import pytest
 from click.testing import CliRunner
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -58,7 +58,7 @@ def test_json_result_goes_to_stdout_and_narration_to_stderr():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", repeated(OTHER_NETWORKS, in_ci=1))
+@pytest.mark.parametrize("options", distinct(OTHER_NETWORKS, in_ci=1))
 def test_small_large_and_lossy_networks_converge(options):
     result = run(*options)
     assert result.exit_code == 0, result.stderr

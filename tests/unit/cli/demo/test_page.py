@@ -261,7 +261,7 @@ def test_last_caption_reports_a_failure(played):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_page_is_deterministic_and_recording_does_not_change_the_run(tmp_path):
     first, second = tmp_path / "one.html", tmp_path / "two.html"
     runs = [run(*SMALL, "--json", "--page", str(file)) for file in (first, second)]

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 from support.programs import run_python
-from support.repetition import repeated
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -191,7 +191,7 @@ def frozen(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "status"),
-    repeated(
+    distinct(
         [
             (signal.SIGINT, 130),
             (signal.SIGTERM, -signal.SIGTERM),
@@ -220,7 +220,7 @@ def test_no_child_process_survives_a_signal(frozen, tmp_path, number, status):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_crashed_process_fails_the_run_with_its_log_tail(frozen, tmp_path):
     os.kill(min(children_of(frozen.pid)), signal.SIGABRT)
     _, errors = frozen.communicate(timeout=60)

@@ -618,7 +618,7 @@ def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_upgrade_succeeds_with_ten_thousand_positions() -> None:
     """The positions take 1.3 MB, ten times the largest seal. Authors 2n and 2n + 1 trade n + 1 lots
     in each market."""

@@ -3,7 +3,7 @@
 from statistics import median
 
 import pytest
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
@@ -72,7 +72,7 @@ def test_single_order_finalizes_in_four_message_delays():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("authors", repeated([[0], [0, 1, 2], [0, 1, 2, 3]], in_ci=1), ids=str)
+@pytest.mark.parametrize("authors", distinct([[0], [0, 1, 2], [0, 1, 2, 3]], in_ci=1), ids=str)
 def test_authors_that_wait_for_each_seal_wait_for_no_timer(authors):
     cluster = members(link=LAN, store_delay=(0, 0), config=gb.GossipConfig(requests_per_s=30))
     seals, latency = closed_loop(cluster, authors, 0.08)

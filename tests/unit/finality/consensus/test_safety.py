@@ -382,13 +382,13 @@ def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
         pytest.param(
             Network(byzantine=0, restarted=restart_correctly),
             id="Byzantine witness leads no view, and the others restart",
-            marks=pytest.mark.soak,
+            marks=pytest.mark.release,
         ),
         pytest.param(Network(byzantine=1), id="Byzantine witness leads the first view"),
         pytest.param(
             Network(byzantine=2),
             id="Byzantine witness leads the second view",
-            marks=pytest.mark.soak,
+            marks=pytest.mark.release,
         ),
         pytest.param(replace(THREE, last_words=2), id="2 of 3 decide, and all restart"),
     ],
@@ -404,7 +404,7 @@ def test_no_interleaving_of_two_views_finalizes_conflicting_seals(network: Netwo
     "network",
     [
         pytest.param(
-            Network(last_words=2), id="3 of 4 decide", marks=[pytest.mark.long, pytest.mark.soak]
+            Network(last_words=2), id="3 of 4 decide", marks=[pytest.mark.long, pytest.mark.release]
         ),
         pytest.param(Network(count=3, quorum=3, last_words=1), id="all decide"),
     ],

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 
 MODEL = Path(__file__).with_name("seals.pml")
 VIOLATIONS = {"highest_vote[w]<=sealed[w]": "amnesia", "final<=last_seal": "lost seal"}
@@ -46,7 +46,7 @@ UNSAFE = {
 }
 
 
-@pytest.mark.parametrize("name", repeated([*SAFE], in_ci=2))
+@pytest.mark.parametrize("name", distinct([*SAFE], in_ci=2))
 def test_no_interleaving_repeats_a_lost_vote_or_loses_a_seal(name: str, tmp_path: Path) -> None:
     found = search(SAFE[name], tmp_path)
     assert found.violation == "nothing"

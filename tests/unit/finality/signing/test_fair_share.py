@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from support.lies import Club
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -64,7 +64,7 @@ STAR = {"dialable": [HOST], "advertise": False, "checkpoint_every": 1 << 20}
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bot", repeated([BOT, HOST], in_ci=1))
+@pytest.mark.parametrize("bot", distinct([BOT, HOST], in_ci=1))
 def test_flood_is_throttled_until_the_slow_guest_keeps_up(bot):
     club = Flood(bot=bot, **STAR)
     assert club.flood(1) > 2 * GUEST_BYTES_PER_S
@@ -185,7 +185,7 @@ def test_spike_on_a_bystanders_line_slows_a_steady_author_only_until_it_has_clim
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 def test_bystanders_new_route_becomes_its_usual_one():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(12)

@@ -32,7 +32,7 @@ def read_snapshots(port):
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @real_time
 async def test_stream_of_1024_markets_with_long_symbols_delivers_every_snapshot():
     genesis = gb.Genesis("many", [gb.Market(symbol) for symbol in SYMBOLS])

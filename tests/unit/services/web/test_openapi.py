@@ -83,7 +83,7 @@ def restrict(schema: Any, values: dict[str, list[str]]) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 async def test_schemathesis_finds_no_deviation_from_the_openapi_document(tmp_path: Path) -> None:
     async with two_peers() as (alice, bob), api_of(alice) as api:
         await bob.place(tea("sell", "10.00", 3))

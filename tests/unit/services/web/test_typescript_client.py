@@ -60,7 +60,7 @@ async def openapi_document():
 
 
 @pytest.mark.long
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.skipif(shutil.which("npm") is None, reason="needs Node.js")
 @real_time
 async def test_generated_typescript_client_compiles_the_requests_in_the_manual(tmp_path):

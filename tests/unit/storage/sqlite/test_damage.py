@@ -459,7 +459,13 @@ def test_corrupt_kind_or_number_of_an_unarchived_vote_is_reported(
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("keep_all", "stride"), repeated([(False, 13), (False, 1), (True, 1)], in_ci=1)
+    ("keep_all", "stride"),
+    [
+        (False, 13),
+        pytest.param(True, 13, marks=pytest.mark.release),
+        pytest.param(False, 1, marks=pytest.mark.soak),
+        pytest.param(True, 1, marks=pytest.mark.soak),
+    ],
 )
 def test_flipped_bit_in_any_byte_is_harmless_or_reported(
     tmp_path: Path, keep_all: bool, stride: int
