@@ -17,7 +17,6 @@ IN_CI = [
     "faults",
     "finality",
     "fork",
-    "million",
     "network",
     "relay",
     "topologies",

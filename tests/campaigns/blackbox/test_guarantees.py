@@ -15,7 +15,6 @@ from campaigns.blackbox.run import (
     patient_cases,
 )
 from support.endings import ENDINGS
-from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.testing import Absence, Begin, Crash, End, Leave, MarketListing, Partition, RunFor
@@ -46,18 +45,16 @@ def test_guarantees_hold_under_all_default_faults():
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "effect"),
-    distinct(
-        [
-            ("lost_store", "wipes"),
-            ("disk_full", "refusals"),
-            ("clock", "ClockOffset"),
-            ("absence", "gaps"),
-            ("membership", "ended keys"),
-        ],
-        in_ci=1,
-    ),
+    [
+        ("lost_store", "wipes"),
+        ("disk_full", "refusals"),
+        ("clock", "ClockOffset"),
+        ("absence", "gaps"),
+        ("membership", "ended keys"),
+    ],
 )
 def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
     # Not every draw has the rare effect, so further ones follow until one does.
@@ -66,6 +63,7 @@ def test_guarantees_hold_when_rare_fault_coincides_with_crashes(kind, effect):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_guarantees_hold_when_faults_strike_an_idle_network():
     counts = check_cases(idle_cases(), draws=4, draw_seed=5, shrinks=False)
     assert counts["idle links"] and counts["trades"], counts
@@ -124,12 +122,14 @@ def test_guarantees_hold_with_funds_and_hours():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_guarantees_hold_in_a_patient_market():
     counts = check_cases(patient_cases(), draws=6, draw_seed=1, shrinks=False)
     assert counts["patient trades"] and counts["market-closed"] and counts["closes"], counts
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_guarantees_hold_while_the_autopilot_changes_the_witnesses():
     counts = check_cases(autopilot_cases(), draws=5, draw_seed=1, shrinks=False)
     assert counts["trades"] and counts["other witnesses"], counts

@@ -3,6 +3,7 @@
 import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.run import check_cases, long_cases
+from support.repetition import distinct
 
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.second_digests import SecondDigests
@@ -15,7 +16,7 @@ def play(*, witnesses, draws):
     return check_cases(drawn, draws=draws, draw_seed=1, shrinks=False)
 
 
-@pytest.mark.parametrize(("witnesses", "draws"), [(0, 6), (4, 3)])
+@pytest.mark.parametrize(("witnesses", "draws"), distinct([(0, 6), (4, 3)], in_ci=1))
 def test_guarantees_hold_after_long_partitions_and_wrong_clocks(witnesses, draws):
     counts = play(witnesses=witnesses, draws=draws)
     assert counts["trades"] and counts["reads before replays"], counts

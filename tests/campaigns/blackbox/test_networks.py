@@ -17,6 +17,7 @@ def test_guarantees_hold_behind_nat_from_start_to_end():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_guarantees_hold_with_slow_links_nat_and_crashes():
     counts = check_cases(cases(("nat", "latency", "bandwidth", "crash")), draws=10, draw_seed=6)
     assert counts["Undialable"] and counts["LinkQuality"] and counts["trades"], counts
@@ -41,6 +42,7 @@ def test_tunnels_on_slow_links_recover_after_the_only_relay_loses_its_store():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_direct_links_replace_tunnels_when_ports_reopen():
     closed = [Begin(Undialable(index)) for index in range(4)]
     restart = Begin(Crash(0)), Begin(Crash(1)), End(4), End(5), RunFor(8000)

@@ -12,6 +12,7 @@ from unittest.mock import MagicMock
 
 import pytest
 from support.programs import ROOT
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook import experiments
@@ -98,7 +99,7 @@ def interrupt_without_a_signal(study):
     study.stdin.flush()
 
 
-@pytest.mark.parametrize("interrupt", [press_ctrl_c, interrupt_without_a_signal])
+@pytest.mark.parametrize("interrupt", distinct([press_ctrl_c, interrupt_without_a_signal], in_ci=1))
 def test_interrupt_ends_all_processes_quietly_and_keeps_the_finished_rows(interrupt, interrupted):
     assert interrupted(interrupt) == (-signal.SIGINT, "cleaned up")
 

@@ -235,13 +235,24 @@ def save_as_page(figure: Any, file: BytesIO) -> None:
 
 @pytest.mark.parametrize(
     ("save", "wanted", "unwanted"),
-    [
-        (lambda figure, file: figure.savefig(file, format="pdf"), b"/FontFile2", b"/Type3"),
-        (lambda figure, file: figure.savefig(file, format="eps"), b"FontType 42", b"FontType 3"),
-        (lambda figure, file: figure.savefig(file, format="svg"), b"DejaVuSans-", b"<text"),
-        (lambda figure, file: figure.canvas.print_figure(file, format="pdf"), b"%PDF", b"/Type3"),
-        (save_as_page, b"%PDF", b"/BaseFont"),
-    ],
+    distinct(
+        [
+            (lambda figure, file: figure.savefig(file, format="pdf"), b"/FontFile2", b"/Type3"),
+            (
+                lambda figure, file: figure.savefig(file, format="eps"),
+                b"FontType 42",
+                b"FontType 3",
+            ),
+            (lambda figure, file: figure.savefig(file, format="svg"), b"DejaVuSans-", b"<text"),
+            (
+                lambda figure, file: figure.canvas.print_figure(file, format="pdf"),
+                b"%PDF",
+                b"/Type3",
+            ),
+            (save_as_page, b"%PDF", b"/BaseFont"),
+        ],
+        in_ci=1,
+    ),
     ids=["pdf", "eps", "svg", "canvas", "pages"],
 )
 def test_figure_needs_no_installed_and_no_type_3_font_however_it_is_saved(save, wanted, unwanted):

@@ -7,6 +7,7 @@ import re
 import pytest
 import trio
 from support.protocol_driver import key
+from support.repetition import release_except
 from support.several_logs import opening, overlapping_ann
 from support.shop import ANN, BOB, ORDER
 from support.town import EPOCH_S, open_town
@@ -241,7 +242,7 @@ async def test_steady_orders_with_clocks_that_are_corrected_are_silent(witnesses
         assert not town.lines and "clock" not in health.warnings(ann)
 
 
-@pytest.mark.parametrize("witnesses", [[], [ANN]])
+@pytest.mark.parametrize("witnesses", release_except([[], [ANN]], []))
 @virtual_time
 async def test_late_orders_after_a_long_partition_on_a_slow_line_are_silent(witnesses):
     async with open_town(witnesses, link=gb.Link(latency=0.1, bandwidth=4_000)) as town:

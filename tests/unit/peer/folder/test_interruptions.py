@@ -56,12 +56,12 @@ async def resume_all(directory, *invitation):
     return keys
 
 
-def every_way(*, stride):
+def every_way(*, stride, kill_marks=()):
     """Parametrize a test by interruption. CI cancels only after every ``stride`` steps."""
     return pytest.mark.parametrize(
         "interrupt",
         [
-            pytest.param(kill_everywhere, id="kill"),
+            pytest.param(kill_everywhere, id="kill", marks=kill_marks),
             pytest.param(partial(cancel_everywhere, stride=stride), id="cancel"),
             pytest.param(
                 partial(cancel_everywhere, stride=1), id="each step", marks=pytest.mark.soak
@@ -78,7 +78,7 @@ async def test_interrupted_start_is_resumed_without_a_recovery(tmp_path, interru
 
 
 @pytest.mark.trio
-@every_way(stride=6)
+@every_way(stride=6, kill_marks=pytest.mark.release)
 async def test_interrupted_join_is_resumed_with_one_key_and_one_use(tmp_path, interrupt):
     async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0") as ann:
         invitation = ann.invite(uses=1_000)
