@@ -13,7 +13,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import gossipbook as gb
-from gossipbook.sim.driver import Driver, interface  # type: ignore[attr-defined]
+from gossipbook.gossip.framework import interface
+from gossipbook.sim.driver import Driver
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 TURN_US = 2_000

@@ -36,8 +36,8 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_COMMANDS, Placement
 from gossipbook.identity import SIGNATURE_SIZE_BYTES, verify
-from gossipbook.log.entry import hash_bytes  # type: ignore[attr-defined]
 from gossipbook.transport.certificate import dialler_context, listener_context
+from gossipbook.util.merkle import hash_bytes
 
 ENTRY, ACCEPT, FINAL, DONE = range(4)
 """The kinds of message. DONE says that all of the sender's orders in this load are final."""

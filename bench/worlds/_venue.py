@@ -14,15 +14,15 @@ import trio
 from trio.testing import MockClock
 
 import gossipbook as gb
-from bench.worlds._internals import FRAME_PREFIX, finality_of
 from bench.worlds._logs import EPOCH_MS, MIDDLE, Log
 from bench.worlds._requests import keypair_of, tune_gc
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Placement
+from gossipbook.finality.messages import encode_message
 from gossipbook.gossip.fetching import News
 from gossipbook.log.entry import encode_run
+from gossipbook.peer.connections import FRAME_PREFIX
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.adversaries import encode_message  # type: ignore[attr-defined]
 
 WITNESS = "witness"
 SETTINGS: dict[str, Any] = {
@@ -74,7 +74,8 @@ async def _trade(folder: Path, settings: dict[str, Any], seed: int) -> int:
         network.transport("gateway").open(genesis, keypair_of("gateway")) as gateway,
         trio.open_nursery() as nursery,
     ):
-        link, replica = await gateway.dial(WITNESS.encode(), None), finality_of(peer).replica
+        assert peer.running.finality is not None
+        link, replica = await gateway.dial(WITNESS.encode(), None), peer.running.finality.replica
         nursery.start_soon(_discard, link)
         bursts, bursts_left = _bursts(genesis, settings, seed), BURSTS // 2
         while bursts_left:

@@ -20,13 +20,12 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._internals import finality_of
 from bench.worlds._orders import crossing_order
 from gossipbook.log.seal import STATE, SealId, Vote
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.replica.checkpoint import parse_checkpoint
 from gossipbook.replica.stored import Write
 from gossipbook.sim import Cluster
-from gossipbook.sim.cluster import GossipProtocol  # type: ignore[attr-defined]
 from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {"handovers": 16_000, "played": 320, "resting": 10, "orders": 200}
@@ -139,9 +138,10 @@ def _join(cluster: Cluster) -> Measures:
         cluster.restart(GUEST, store="lost")
     cluster.run_for(JOIN_S)
     spent_s = process_time() - began_s
-    chain = finality_of(host).checkpoints.certificates.values()
+    assert host.running.finality is not None and guest.running.finality is not None
+    chain = host.running.finality.checkpoints.certificates.values()
     handovers = {
         step.number for before, step in pairwise(chain) if step.witnesses != before.witnesses
     }
-    kept = handovers.intersection(finality_of(guest).checkpoints.certificates)
+    kept = handovers.intersection(guest.running.finality.checkpoints.certificates)
     return {"join_cpu_s": spent_s, "fetched_percent": 100 * len(kept) / len(handovers)}

@@ -14,7 +14,6 @@ import trio.testing
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._internals import finality_of
 from bench.worlds._orders import crossing_order
 from bench.worlds._phase import random_phase_s
 
@@ -107,9 +106,8 @@ async def _converge(peers: list[gb.Peer], order_count: int) -> None:
     """Wait for equal books, and with witnesses for their finality, without reading them sooner."""
     while any(peer.replica.entry_count < order_count for peer in peers):
         await trio.sleep(POLL_S)
-    while any(
-        peer.genesis.witnesses and finality_of(peer).replica.unsealed_authors() for peer in peers
-    ):
+    finalities = [peer.running.finality for peer in peers if peer.running.finality is not None]
+    while any(finality.replica.unsealed_authors() for finality in finalities):
         await trio.sleep(POLL_S)
     await gb.wait_until_equal(peers)
 

@@ -20,7 +20,6 @@ import trio
 
 import gossipbook as gb
 from bench.worlds import Measures, percentile
-from bench.worlds._internals import finality_of
 from bench.worlds._logs import MARKET, SYMBOL, commands
 from bench.worlds._peer_processes import PeerProcess, PeerProcesses, open_processes
 from bench.worlds._requests import (
@@ -206,7 +205,9 @@ async def since_checkpoint(peer: gb.Peer) -> Answer:
     """Wait until all orders are final and the latest checkpoint is certified, then return the
     number of commands after that checkpoint.
     """
-    replica, checkpoints = finality_of(peer).replica, finality_of(peer).checkpoints
+    finality = peer.running.finality
+    assert finality is not None
+    replica, checkpoints = finality.replica, finality.checkpoints
     while (
         replica.oldest_unsealed_ms() is not None
         or checkpoints.number < replica.checkpoints[-1].number

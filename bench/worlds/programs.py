@@ -2,14 +2,13 @@
 schedules.
 """
 
-import sys
 from contextlib import suppress
 from hashlib import sha256
 from importlib.util import find_spec
 from statistics import mean
 from time import process_time
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import trio
 
@@ -46,11 +45,8 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
         testing.run_programs(schedule, GENESIS, {0: _buyer, 1: _seller}, store=settings["store"])
 
     # Hypothesis also draws constants from the source of local modules, which would give each
-    # commit different examples. It has no setting for that, and its oldest releases do not do it.
-    providers = sys.modules.get("hypothesis.internal.conjecture.providers", Mock())
-    with patch.object(
-        providers, "_get_local_constants", lambda: providers._local_constants, create=True
-    ):
+    # commit different examples. It has no setting for that.
+    with patch("hypothesis.internal.conjecture.providers.is_local_module_file", lambda _: False):
         start_s = process_time()
         example()
         spent_s = process_time() - start_s

@@ -20,7 +20,8 @@ from bench.worlds import Measures
 from bench.worlds._cores import Core, CoreCluster, Costs
 from bench.worlds._phase import random_phase_s
 from gossipbook.experiments.worlds._cluster import member_keypairs
-from gossipbook.sim.driver import PendingSubmit, interface  # type: ignore[attr-defined]
+from gossipbook.gossip.framework import interface
+from gossipbook.sim.driver import PendingSubmit
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
 SETTINGS: dict[str, Any] = {

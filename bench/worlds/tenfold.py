@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 import gossipbook as gb
 from bench.worlds import Measures
+from gossipbook.gossip.framework import interface
 from gossipbook.log.clock import Instant
-from gossipbook.sim.driver import interface  # type: ignore[attr-defined]
 
 SETTINGS: dict[str, Any] = {
     "guests": 25,
