@@ -35,19 +35,7 @@ class Removal(NamedTuple):
     """The words of the changelog's newest section that announce it."""
 
 
-_NO_AT = "A trade in the prompt's JSON has no field `at`"
-_NO_METRICS = "`gossipbook_upgrade_active` and `gossipbook_outdated_peers` are gone"
-REMOVALS = [
-    Removal("printed", "> upgrade: ", "The prompt's `upgrade`"),
-    Removal("printed", "> status: upgrade", "`status` has no field `upgrade`"),
-    *[Removal("printed", f"> {command}: trades[].at ", _NO_AT) for command in ("buy", "trades")],
-    *[
-        Removal("printed", f"news: {kind}: at ", _NO_AT)
-        for kind in ("trade", "final", "busted", "unknown")
-    ],
-    Removal("metrics", "gossipbook_upgrade_active ", _NO_METRICS),
-    Removal("metrics", "gossipbook_outdated_peers ", _NO_METRICS),
-]
+REMOVALS: list[Removal] = []
 
 
 def lost_keys(old: Mapping[str, Keys], new: Mapping[str, Keys]) -> Iterator[str]:

@@ -1,13 +1,13 @@
 """Selects the frozen data that CI opens: one release for each distinct format, and the newest.
 
-``conftest.py`` marks the tests of all other data ``soak``, so the release check runs them.
+``conftest.py`` marks the tests of all other data ``release``, so the release check runs them.
 """
 
 from pathlib import Path
 
-HERE = Path(__file__).parent
+from compatibility.previous import PREVIOUS_RELEASE
 
-NEWEST = "0aada3ed"
+HERE = Path(__file__).parent
 
 IN_CI = {
     "ec9ea32": ["*"],  # 0.1: store 4, tape 2, network file 1, key file 1
@@ -21,6 +21,7 @@ IN_CI = {
     "bb3447f6": ["bazaar.tar.gz"],  # 0.13: an undated closing seal
     "a6f8d382": ["recoveries.tar.gz"],  # 0.14: recovery marks
     "0aada3ed": ["packed.tar.gz", "forked.tar.gz", "studies.tar.gz"],  # 0.15: caches, warnings
+    "437f020c": ["*"],  # 0.16: store 9, tape 5, network file 5
 }
 """The patterns of each release's files that CI opens, with the formats that they introduce."""
 
@@ -28,4 +29,4 @@ IN_CI = {
 def is_in_ci(data: Path) -> bool:
     """Return whether CI opens a release's folder, or a file in it."""
     release = data.relative_to(HERE).parts[0]
-    return release == NEWEST or any(map(data.match, IN_CI.get(release, ())))
+    return release == PREVIOUS_RELEASE or any(map(data.match, IN_CI.get(release, ())))

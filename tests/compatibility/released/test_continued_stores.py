@@ -33,7 +33,7 @@ ENDINGS = sorted(HERE.glob("*/ends-at-listing"))
 
 @virtual_time
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 async def test_continued_store_opens_with_the_original_network_file(
     packed: Path, tmp_path: Path
 ) -> None:
@@ -45,7 +45,7 @@ async def test_continued_store_opens_with_the_original_network_file(
 
 
 @pytest.mark.parametrize("packed", CONTINUED_STORES, ids=named)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_audit_and_replay_reproduce_the_results_of_the_old_release(
     packed: Path, tmp_path: Path
 ) -> None:
@@ -70,7 +70,7 @@ def test_audit_and_replay_reproduce_the_results_of_the_old_release(
 
 
 @pytest.mark.parametrize("packed", ARCHIVES, ids=named)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_archive_file_keeps_the_history_from_before_the_continuation(
     packed: Path, tmp_path: Path
 ) -> None:

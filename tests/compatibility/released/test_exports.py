@@ -41,7 +41,7 @@ def test_cursor_file_resumes_with_the_remaining_trade_once(cursors: Path, tmp_pa
 
 @each_release
 @pytest.mark.parametrize("name", BACKED_UP)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_backup_has_the_books_and_trades_of_its_store(
     packed: Path, name: str, tmp_path: Path
 ) -> None:

@@ -25,7 +25,7 @@ FORKED = sorted(HERE.glob("*/forked.tar.gz"))
 @pytest.mark.long
 @pytest.mark.parametrize("cache", ["kept", "deleted"])
 @pytest.mark.parametrize("archive", PACKED, ids=named)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 async def test_packed_market_opens_with_its_books_trades_and_positions(
     archive: Path, cache: str, tmp_path: Path
 ) -> None:
@@ -44,7 +44,7 @@ async def test_packed_market_opens_with_its_books_trades_and_positions(
 
 
 @pytest.mark.parametrize("archive", FORKED, ids=named)
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 async def test_forked_market_opens_with_its_books_trades_and_positions(
     archive: Path, tmp_path: Path
 ) -> None:

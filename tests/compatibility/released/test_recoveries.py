@@ -22,28 +22,40 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.log.ids import count_before
 
+ARCHIVES = sorted(HERE.glob("*/recoveries.tar.gz"))
 STAGES = "searching", "fetching", "settling", "confirmed"
 REDIAL_WAIT_S = 44
 ORDER = limit("sell", "200", "1")
 
 
-@pytest.fixture(params=sorted(HERE.glob("*/recoveries.tar.gz")), ids=named)
+@pytest.fixture(params=ARCHIVES, ids=named)
 def recorded(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
     """What a release knew of its folders, which are unpacked into ``tmp_path``."""
     unpack_tar(request.param, tmp_path)
     return read_json(request.param.with_name("recoveries.json"))
 
 
-@pytest.mark.parametrize("stage", STAGES)
-def test_mark_means_what_it_meant_to_the_release(stage, recorded, tmp_path):
-    mark = mark_of(tmp_path / stage)
-    assert mark.stage.name.lower() == stage
-    assert {"waited_us": mark.waited_us, "proven_length": mark.proven_length} == recorded[stage]
+def each_folder(*folders: str) -> pytest.MarkDecorator:
+    """Run a test for each of these folders, in each release that has it."""
+    cases = [
+        pytest.param(archive, folder, id=f"{archive.parent.name}/{folder}")
+        for archive in ARCHIVES
+        for folder in folders
+        if folder in read_json(archive.with_name("recoveries.json"))
+    ]
+    return pytest.mark.parametrize(("recorded", "folder"), cases, indirect=["recorded"])
+
+
+@each_folder(*STAGES)
+def test_mark_means_what_it_meant_to_the_release(folder, recorded, tmp_path):
+    mark = mark_of(tmp_path / folder)
+    assert mark.stage.name.lower() == folder
+    assert {"waited_us": mark.waited_us, "proven_length": mark.proven_length} == recorded[folder]
 
 
 @virtual_time
-@pytest.mark.parametrize("folder", ["alice", *STAGES])
-@pytest.mark.usefixtures("legacy_roots")
+@each_folder("alice", *STAGES)
+@pytest.mark.usefixtures("roots_of_the_release")
 async def test_key_reads_its_log_from_a_peer_before_it_signs(folder, recorded, tmp_path):
     network = gb.MemoryNetwork(link=gb.Link(latency=0.1), seed=1)
     async with (
@@ -73,13 +85,14 @@ async def test_search_resumes_with_the_rest_of_its_wait(recorded, tmp_path):
 
 
 @virtual_time
+@each_folder("fetching")
 async def test_store_that_has_seen_a_later_entry_signs_beside_a_stranger_in_a_new_log(
-    recorded, tmp_path
+    folder, recorded, tmp_path
 ):
     network = gb.MemoryNetwork(seed=1)
     async with (
         open_stranger(network),
-        open_by_path(tmp_path / "fetching", network, bootstrap=["bob"]) as alice,
+        open_by_path(tmp_path / folder, network, bootstrap=["bob"]) as alice,
     ):
         await trio.sleep(3 * REDIAL_WAIT_S)
         await alice.submit(ORDER)

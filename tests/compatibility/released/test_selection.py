@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
-from compatibility.released.selection import HERE, IN_CI, NEWEST, is_in_ci
+from compatibility.previous import PREVIOUS_RELEASE
+from compatibility.released.selection import HERE, IN_CI, is_in_ci
 from compatibility.released.stores import RELEASES
 from support.changelog import CHANGELOG
 
@@ -19,8 +20,9 @@ FILES = [path for release in RELEASES for path in release.rglob("*") if path.is_
 def test_newest_release_of_the_changelog_is_frozen() -> None:
     """The heading of the current version gains its commit before its data can be frozen."""
     commits = re.findall(r"(?m)^## .*commit (\w+)\)", CHANGELOG.read_text())
-    assert NEWEST in commits[:2]
-    assert set(commits[commits.index(NEWEST) :]) <= {release.name for release in RELEASES}
+    assert PREVIOUS_RELEASE in commits[:2]
+    frozen = {release.name for release in RELEASES}
+    assert set(commits[commits.index(PREVIOUS_RELEASE) :]) <= frozen
 
 
 def test_each_pattern_selects_a_file() -> None:

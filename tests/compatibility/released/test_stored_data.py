@@ -45,7 +45,7 @@ def released(request: pytest.FixtureRequest, tmp_path: Path) -> Released:
 # ------------------------------------------------------------------ stores
 
 
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_peer_loads_the_state_that_the_release_stored(released: Released) -> None:
     recorded = released.recorded
     tentative = {
@@ -115,7 +115,7 @@ def test_peer_resumes_trading_and_persists_the_result(released: Released) -> Non
 
 @pytest.mark.parametrize("released", FIRST_NETWORK_STORES, ids=named, indirect=True)
 @pytest.mark.long
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_offline_commands_read_a_released_store(released: Released, tmp_path: Path) -> None:
     recorded, before = released.recorded, released.store.read_bytes()
     assert (

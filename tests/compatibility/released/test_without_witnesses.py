@@ -37,7 +37,7 @@ def recorded(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
     return read_json(request.param.with_name("bazaar.json"))
 
 
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 @virtual_time
 async def test_store_that_has_not_followed_keeps_its_trades(recorded, tmp_path):
     expected = recorded["before"]
@@ -46,7 +46,7 @@ async def test_store_that_has_not_followed_keeps_its_trades(recorded, tmp_path):
 
 @virtual_time
 @pytest.mark.parametrize("owner", ["alice", "bob", "dave"])
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 async def test_network_file_leads_to_its_own_state_without_other_peers(owner, recorded, tmp_path):
     expected = recorded[owner]
     for _ in "first start", "restart":
@@ -54,7 +54,7 @@ async def test_network_file_leads_to_its_own_state_without_other_peers(owner, re
 
 
 @pytest.mark.parametrize("store", ["alice/me.db.until-0", "dave/me.db"])
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 def test_audit_and_replay_reproduce_the_results_of_the_release(store, recorded, tmp_path):
     audit = json.loads(command("audit", tmp_path / store, "--json"))
     replayed, trades = record_and_replay(tmp_path / store)
@@ -64,7 +64,7 @@ def test_audit_and_replay_reproduce_the_results_of_the_release(store, recorded, 
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("legacy_roots")
+@pytest.mark.usefixtures("roots_of_the_release")
 @virtual_time
 async def test_all_stores_meet_in_the_next_network_and_trade(recorded, tmp_path):
     network, peers = gb.MemoryNetwork(seed=1), {}

@@ -1,8 +1,8 @@
 """Writes a release's stores, tapes, network files and key files, each with the JSON of its
 contents.
 
-``freeze.py`` runs it with the release's code. It uses only public names, trio's virtual time (which
-starts in 2026), and keys from fixed seeds. There are three networks:
+``freeze.py`` runs it with the release's code. It uses trio's virtual time (which starts in 2026),
+and keys from fixed seeds. There are three networks:
 
     club    one witness, membership changes, a checkpoint every few commands
             -> witness (prunes) and archive (keeps all)
@@ -23,10 +23,11 @@ import subprocess
 import sys
 import tarfile
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, closing
+from contextlib import AbstractContextManager, AsyncExitStack, closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import trio
 from compatibility.released.contents import contents, described, placed, terms_and_ledgers
@@ -159,6 +160,11 @@ class Desk:
 
     async def fork(self, name: str, seen_by: gb.Peer) -> None:
         """Fork a log by running a peer from its store, and then from an outdated copy of it."""
+        with copied_pens():
+            await self._sign_twice(name)
+        assert [proof.author for proof in seen_by.proofs()] == [IDS[name]]
+
+    async def _sign_twice(self, name: str) -> None:
         store, old = (self.folder / f"{self.genesis.name}.{name}{end}" for end in (".db", ".old"))
         async with gb.open_peer(self.genesis, KEYS[name], store=store, alone=True) as peer:
             await self.submit(peer, limit("buy", "100", "1"))
@@ -171,7 +177,13 @@ class Desk:
                 await self.submit(peer, limit("buy", price, "1"))
                 peer.join("alice")
                 await trio.sleep(3)
-        assert [proof.author for proof in seen_by.proofs()] == [IDS[name]]
+
+
+def copied_pens() -> AbstractContextManager[object]:
+    """Return a context in which every store continues its key's log, as in a snapshot that includes
+    memory. Without witnesses, an outdated copy would otherwise begin a further log, and not fork.
+    """
+    return patch("gossipbook.gossip.signing.pens.Writer._may_continue", return_value=True)
 
 
 def limit(side: gb.Side, price: str, quantity: str, **options: Any) -> gb.LimitOrder:

@@ -35,6 +35,7 @@ from compatibility.released.write import (
     READ_AT_S,
     Desk,
     clock_from,
+    copied_pens,
     limit,
     merge_wal,
     run,
@@ -103,7 +104,8 @@ async def fork_after_trading(desk: Desk, alice: gb.Peer) -> None:
             STREET, KEYS["mallory"], store=store, alone=True, transport=transport
         )
         async with opening as mallory:
-            await mallory.submit([fork_order("sell", *offer) for offer in offers])
+            with copied_pens():
+                await mallory.submit([fork_order("sell", *offer) for offer in offers])
             mallory.join("alice")
             await trio.sleep(3)
 

@@ -6,12 +6,13 @@ and these folders, each with ``me.key`` and ``me.db``:
     bob         an intact store, which holds all of Alice's orders
     alice       Alice's store before it was lost
     searching   her next store, which has met only a stranger, for ``SEARCHED_S``
-    fetching    her next store, which has seen her last entry, but not those before it
     settling    her next store, which has fetched her log, and awaits objections
     confirmed   her next store, which has recovered, and has signed nothing since
     unused      a first start that has failed, and has left only ``me.key.unused``
 
-The folders of her next store are alternatives, and are named after their recovery marks.
+The folders of her next store are alternatives, and are named after their recovery marks. Releases
+0.14 and 0.15 also have ``fetching``: a store that has seen her last entry, but not those before it.
+Since 0.16, only a network with witnesses has that stage.
 """
 
 import shutil
@@ -39,18 +40,18 @@ ORDERS = 5
 SEARCHED_S = 30
 TRADED_AT_S, LOST_AT_S = READ_AT_S - 1_200, READ_AT_S - 600
 SLOW_LINK = gb.Link(latency=0.1, bandwidth=2_000)
-"""Her last entry arrives well before the others."""
+"""Slow enough that a run can stop in each stage."""
 
 
 def write_recoveries(folder: Path, scratch: Path) -> None:
     OPEN.save(scratch / "open.network")
     recorded = run(trade, scratch)
     run(recover, scratch, "searching", SEARCHED_S)
-    for stage in "fetching", "settling", "confirmed":
+    for stage in "settling", "confirmed":
         stop_at(stage, scratch)
     run(fail_to_start, scratch / "unused")
     recorded["unused"] = gb.Keypair.load(scratch / "unused/me.key.unused").peer_id.hex()
-    for stage in "searching", "fetching", "settling", "confirmed":
+    for stage in "searching", "settling", "confirmed":
         mark = mark_of(scratch / stage)
         assert mark is not None and mark.stage.name.lower() == stage
         recorded[stage] = {"waited_us": mark.waited_us, "proven_length": mark.proven_length}
