@@ -13,7 +13,8 @@ from types import ModuleType
 from campaigns.differential.corrections import CORRECTIONS, Difference
 from campaigns.differential.player import Results, play
 from campaigns.differential.programs import Program, draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_15, import_release
+from compatibility.previous import PREVIOUS_RELEASE
+from compatibility.upgrade.mixed_network import import_release
 
 import gossipbook
 
@@ -64,4 +65,4 @@ def _last_ledgers(results: Results) -> list[list]:
 def _previous_release() -> ModuleType:
     folder = Path(mkdtemp())
     atexit.register(shutil.rmtree, folder)
-    return import_release(RELEASE_0_15, folder / RELEASE_0_15)
+    return import_release(PREVIOUS_RELEASE, folder / PREVIOUS_RELEASE)

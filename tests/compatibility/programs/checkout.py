@@ -16,7 +16,8 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
-from compatibility.programs.previous_release import MOVED, PROGRAMS, RELEASE, Program, Step
+from compatibility.previous import PREVIOUS_RELEASE
+from compatibility.programs.previous_release import MOVED, PROGRAMS, Program, Step
 from support.programs import ROOT
 
 TAUGHT = "README.md", "docs", "examples"
@@ -31,7 +32,7 @@ CODE = re.compile(
 
 
 def has_history() -> bool:
-    exists = ["git", "cat-file", "-e", f"{RELEASE}^{{commit}}"]
+    exists = ["git", "cat-file", "-e", f"{PREVIOUS_RELEASE}^{{commit}}"]
     return bool(shutil.which("git")) and subprocess.run(exists, cwd=ROOT).returncode == 0
 
 
@@ -41,7 +42,8 @@ def build_checkout(folder: Path, steps: Iterable[Step]) -> Path:
         shutil.copytree(ROOT / name, folder / name, ignore=_unused)
     for name in TODAYS_FILES:
         shutil.copy(ROOT / name, folder)
-    archive = subprocess.check_output(["git", "archive", RELEASE, *TAUGHT, *MODULES], cwd=ROOT)
+    archiving = ["git", "archive", PREVIOUS_RELEASE, *TAUGHT, *MODULES]
+    archive = subprocess.check_output(archiving, cwd=ROOT)
     subprocess.run(["tar", "x", "-C", folder], input=archive, check=True)
     for step in steps:
         apply(step, folder)
@@ -66,7 +68,7 @@ def apply(step: Step, checkout: Path) -> None:
 
 
 def run_tests(program: Program, checkout: Path) -> subprocess.CompletedProcess[str]:
-    selection = [] if program.is_soak else ["-m", "not soak"]
+    selection = [] if program.has_soak_tests else ["-m", "not soak"]
     return run_pytest(checkout, "-x", *selection, *program.node_ids)
 
 
@@ -81,7 +83,9 @@ def run_pytest(checkout: Path, *arguments: str) -> subprocess.CompletedProcess[s
 
 
 def is_tested_today(program: Program, checkout: Path) -> bool:
-    """Return whether today's checkout has the same program, and the same tests of it."""
+    """Return whether today's checks run the same program with the same tests."""
+    if program.has_soak_tests:
+        return False
     files = filter(program.has, released_files())
     return all(_code_in(ROOT / file) == _code_in(checkout / file) for file in files)
 
@@ -89,7 +93,7 @@ def is_tested_today(program: Program, checkout: Path) -> bool:
 @cache
 def released_files() -> list[str]:
     """Return the paths of all files that the checkout takes from the release."""
-    listing = ["git", "ls-tree", "-r", "--name-only", RELEASE, *TAUGHT, *MODULES]
+    listing = ["git", "ls-tree", "-r", "--name-only", PREVIOUS_RELEASE, *TAUGHT, *MODULES]
     return subprocess.check_output(listing, cwd=ROOT, text=True).splitlines()
 
 

@@ -1,12 +1,10 @@
 """The previous release's programs, the tests that it had for them, and their upgrade steps.
 
-After a release, change ``RELEASE``, empty ``STEPS`` and ``MOVED``, and update ``PROGRAMS``.
+After a release, empty ``STEPS`` and ``MOVED``, and update ``PROGRAMS``.
 """
 
 from pathlib import PurePath
 from typing import NamedTuple
-
-RELEASE = "0aada3ed"
 
 
 class Step(NamedTuple):
@@ -21,60 +19,9 @@ class Step(NamedTuple):
     """The words of the changelog's newest section that ask for this edit."""
 
 
-NAME_WITNESSES = "add `witnesses=members`"
-NEW_ROOTS = "Compute roots that you have saved again."
+STEPS: list[Step] = []
 
-STEPS: list[Step] = [
-    Step(
-        "docs/final_trades.md",
-        "members=members)",
-        "members=members, witnesses=members.values())",
-        NAME_WITNESSES,
-    ),
-    Step(
-        "examples/beside_asyncio.py",
-        "BOB.peer_id},",
-        "BOB.peer_id}, witnesses=[ALICE.peer_id, BOB.peer_id],",
-        NAME_WITNESSES,
-    ),
-    Step(
-        "examples/market_maker.py",
-        "CUSTOMER.peer_id}",
-        "CUSTOMER.peer_id}, witnesses=[MAKER.peer_id, CUSTOMER.peer_id]",
-        NAME_WITNESSES,
-    ),
-    Step("examples/fastapi_app.py", "_id})", "_id}, witnesses=[key.peer_id])", NAME_WITNESSES),
-    Step("examples/notebook.ipynb", "_id})", "_id}, witnesses=[keypair.peer_id])", NAME_WITNESSES),
-    Step(
-        "tests/project/test_taught_bots.py",
-        "checkpoint_every=8",
-        "checkpoint_every=8, witnesses=[testing.peer_key(0)]",
-        "name a stand-in",
-    ),
-    Step(
-        "tests/project/test_published_results.py",
-        "[0.27, 0]",
-        "[0, 0]",
-        quote="They started together, which caused rollbacks that no real network has.",
-    ),
-    Step(
-        "docs/concepts.md",
-        "84e63a77 d90f76c0\nhealed: ef77220e ef77220e",
-        "10ef66d4 f619c2b4\nhealed: e3aaf57d e3aaf57d",
-        NEW_ROOTS,
-    ),
-    Step("docs/tutorial.md", "c8eecb46 and 31a33bf7", "f4002db7 and 9519d127", NEW_ROOTS),
-    Step(
-        "docs/guides/protocols.md",
-        "975 bytes, 0.05 s\n<Lazy>: 732 bytes",
-        "976 bytes, 0.05 s\n<Lazy>: 733 bytes",
-        quote="Update the byte counts that you compare exactly.",
-    ),
-]
-
-MOVED: dict[str, str] = {
-    "gossipbook.storage.offline_peer": "gossipbook.peer.offline.stored_peer",
-}
+MOVED: dict[str, str] = {}
 """Replacements in the release's tests, for the internal names and test helpers that have moved
 since. They never apply to a program, and must not change what a test expects.
 """
@@ -89,8 +36,8 @@ class Program(NamedTuple):
     module: str
     """The path of the tests' file, below ``tests/``."""
     tests: tuple[str, ...]
-    is_soak: bool = False
-    """Whether CI has no time for it."""
+    has_soak_tests: bool = False
+    """Whether the release marks one of these tests ``soak``."""
 
     @property
     def node_ids(self) -> list[str]:
@@ -102,17 +49,17 @@ class Program(NamedTuple):
         return any(PurePath("/", file).match(f"/{pattern}") for pattern in patterns)
 
 
-def page(name: str, *, is_soak: bool = False) -> Program:
+def page(name: str) -> Program:
     test = f"test_page_code_runs_and_prints_documented_output[{name}]"
-    return Program(name, (f"docs/{name}",), "project/test_docs.py", (test,), is_soak)
+    return Program(name, (f"docs/{name}",), "project/test_docs.py", (test,))
 
 
 def script(name: str) -> Program:
     return example(name, "project/test_examples.py", f"test_example_prints_expected_output[{name}]")
 
 
-def example(files: str, module: str, *tests: str, is_soak: bool = False) -> Program:
-    return Program(files, (f"examples/{files}",), module, tests, is_soak)
+def example(files: str, module: str, *tests: str, has_soak_tests: bool = False) -> Program:
+    return Program(files, (f"examples/{files}",), module, tests, has_soak_tests)
 
 
 PROGRAMS = [
@@ -120,18 +67,18 @@ PROGRAMS = [
         "README.md",
         ("README.md",),
         "project/test_readme.py",
-        ("test_two_terminals_and_the_app_trade_as_shown", "test_property_test_passes"),
+        ("test_two_terminals_and_the_app_trade_as_shown", "test_app_passes_its_property_test"),
     ),
     page("tutorial.md"),
-    page("concepts.md"),
     page("final_trades.md"),
     page("guides/asyncio.md"),
     page("guides/equal_peers.md"),
     page("guides/ledger.md"),
     page("guides/markets.md"),
-    page("guides/protocols.md", is_soak=True),
+    page("guides/offline_members.md"),
+    page("guides/protocols.md"),
     page("guides/testing.md"),
-    page("guides/testing_finality.md", is_soak=True),
+    page("guides/testing_finality.md"),
     page("guides/trading_program.md"),
     page("reference/orders.md"),
     page("reference/testing.md"),
@@ -163,6 +110,7 @@ PROGRAMS = [
     script("beside_asyncio.py"),
     script("candle_chart.py"),
     script("classroom_auction.py"),
+    script("club_season.py"),
     script("healed_partition.py"),
     script("live_ladder.py"),
     script("market_maker.py"),
@@ -197,7 +145,18 @@ PROGRAMS = [
         ("docs/guides/equal_peers.md", "docs/guides/adding_witnesses.md"),
         "project/test_typed_market.py",
         ("test_adding_a_witness_keeps_trades_positions_and_books",),
-        is_soak=True,
+    ),
+    Program(
+        "own_database.py",
+        ("examples/own_database.py", "docs/guides/equal_peers.md"),
+        "project/test_own_database.py",
+        (
+            "test_guide_prints_the_examples_functions",
+            "test_table_follows_rollbacks_while_running_and_while_stopped",
+            "test_restart_drops_trades_that_the_peer_has_rolled_back_unseen",
+            "test_reader_that_has_lagged_subscribes_again",
+            "test_lost_store_does_not_empty_the_table",
+        ),
     ),
     example(
         "plain_market.py",
@@ -209,13 +168,11 @@ PROGRAMS = [
         ("examples/four_witnesses.py", "docs/guides/adding_witnesses.md"),
         "project/test_four_witnesses.py",
         ("test_five_peers_end_with_one_root_after_the_first_was_killed",),
-        is_soak=True,
     ),
     example(
         "contest/*",
         "project/test_contest.py",
         "test_bills_equal_the_ledger_after_a_bot_and_the_host_were_killed",
-        is_soak=True,
     ),
     example(
         "protocols/*",
@@ -229,23 +186,19 @@ PROGRAMS = [
         "protocols/compare.py",
         "project/test_protocols.py",
         "test_comparison_prints_a_line_for_each_protocol",
-        is_soak=True,
+        has_soak_tests=True,
     ),
     example(
         "study/study.py",
         "project/test_study.py",
         "test_installed_study_has_the_same_results_when_resumed_and_on_dask",
-        is_soak=True,
+        has_soak_tests=True,
     ),
-    Program(
-        "study/*.toml",
-        ("examples/study/rumours.*", "examples/study/lockstep.*"),
+    example(
+        "study/rumours.*",
         "project/test_published_results.py",
-        (
-            "test_blind_push_follows_the_residue_law",
-            "test_programs_in_lockstep_have_the_rollbacks_that_the_guide_states",
-        ),
-        is_soak=True,
+        "test_blind_push_follows_the_residue_law",
+        has_soak_tests=True,
     ),
     example(
         "zero_intelligence/*traders.py",
@@ -257,7 +210,6 @@ PROGRAMS = [
         "project/test_study.py",
         "test_installed_traders_are_measured_without_hypothesis",
         "test_installed_traders_join_a_market_and_trade_until_it_closes",
-        is_soak=True,
     ),
     example(
         "web/client.*",
@@ -272,3 +224,6 @@ PROGRAMS = [
         "test_bot_stops_buying_at_its_position_limit",
     ),
 ]
+
+IN_CI = "tutorial.md", "guides/trading_program.md", "hosts", "bots", "two_peers.py"
+"""The names of the programs that CI runs. The release check runs all others."""

@@ -15,7 +15,7 @@ from compatibility.programs.checkout import (
     run_pytest,
     run_tests,
 )
-from compatibility.programs.previous_release import PROGRAMS, STEPS, Program, Step
+from compatibility.programs.previous_release import IN_CI, PROGRAMS, STEPS, Program, Step
 from support.changelog import is_announced
 
 pytestmark = [
@@ -29,9 +29,9 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_checkout(tmp_path_factory.mktemp("release") / "checkout", STEPS)
 
 
-def case(value: Program | Step, name: str, programs: list[Program]) -> object:
-    is_soak = programs and all(program.is_soak for program in programs)
-    return pytest.param(value, id=name, marks=[pytest.mark.soak] if is_soak else [])
+def case(program: Program) -> object:
+    marks = [] if program.name in IN_CI else [pytest.mark.release]
+    return pytest.param(program, id=program.name, marks=marks)
 
 
 def programs_of(step: Step) -> list[Program]:
@@ -42,7 +42,7 @@ def is_needed(step: Step, checkout_without_it: Path) -> bool:
     return any(run_tests(program, checkout_without_it).returncode for program in programs_of(step))
 
 
-@pytest.mark.parametrize("program", [case(item, item.name, [item]) for item in PROGRAMS])
+@pytest.mark.parametrize("program", [*map(case, PROGRAMS)])
 def test_program_has_the_results_that_it_had_in_the_release(program: Program, checkout: Path):
     if is_tested_today(program, checkout):
         pytest.skip(f"tests/{program.module} runs the same program with the same tests")
@@ -52,11 +52,19 @@ def test_program_has_the_results_that_it_had_in_the_release(program: Program, ch
         pytest.skip(done.stdout)
 
 
-@pytest.mark.parametrize("step", [case(item, item.file, programs_of(item)) for item in STEPS])
-def test_step_is_announced_and_needed(step: Step, tmp_path: Path):
-    assert is_announced(step.quote)
+def test_changelog_announces_each_step():
+    assert [step for step in STEPS if not is_announced(step.quote)] == []
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("step", STEPS, ids=lambda step: step.file)
+def test_step_is_needed(step: Step, tmp_path: Path):
     others = [other for other in STEPS if other is not step]
     assert is_needed(step, build_checkout(tmp_path / "checkout", others))
+
+
+def test_ci_names_only_listed_programs():
+    assert set(IN_CI) <= {program.name for program in PROGRAMS}
 
 
 def test_every_example_and_every_page_with_a_program_is_listed(checkout: Path):
@@ -70,11 +78,12 @@ def test_every_example_and_every_page_with_a_program_is_listed(checkout: Path):
             assert programs, file
 
 
-def test_listed_tests_exist_and_ci_selects_those_that_it_must_run(checkout: Path):
+@pytest.mark.release
+def test_listed_tests_exist_and_only_the_declared_ones_are_soak_tests(checkout: Path):
     """A program that is skipped relies on this, since today's module is then the same."""
     for selection, programs in (
-        ("not soak", [program for program in PROGRAMS if not program.is_soak]),
-        ("not power", [program for program in PROGRAMS if program.is_soak]),
+        ("not soak", [program for program in PROGRAMS if not program.has_soak_tests]),
+        ("not power", [program for program in PROGRAMS if program.has_soak_tests]),
     ):
         node_ids = [node_id for program in programs for node_id in program.node_ids]
         done = run_pytest(checkout, "--collect-only", "-m", selection, *node_ids)
@@ -93,6 +102,7 @@ def change_package(checkout: Path, code: str) -> None:
         package.write(f"\nfrom gossipbook import Peer\n{code}\n")
 
 
+@pytest.mark.release
 def test_removed_name_fails_a_program_until_its_step_is_applied(tmp_path: Path):
     checkout = build_checkout(tmp_path / "checkout", STEPS)
     assert not is_needed(RENAMING, checkout)
@@ -105,6 +115,7 @@ def test_removed_name_fails_a_program_until_its_step_is_applied(tmp_path: Path):
         apply(RENAMING, checkout)
 
 
+@pytest.mark.release
 def test_wrong_result_fails_a_program_that_still_runs(tmp_path: Path):
     checkout = build_checkout(tmp_path / "checkout", STEPS)
     change_package(checkout, "Peer.order = lambda peer, order_id: None")

@@ -4,11 +4,11 @@ import pytest
 from campaigns.differential import campaign
 from campaigns.differential.campaign import ChangedResult, check_program, compare
 from campaigns.differential.corrections import Correction
-from campaigns.differential.player import Place, play
-from campaigns.differential.programs import Listing, Order, Program, Stop, draw_program
-from compatibility.upgrade.mixed_network import RELEASE_0_15
+from campaigns.differential.player import play
+from campaigns.differential.programs import draw_program
+from compatibility.previous import PREVIOUS_RELEASE
 
-RELEASE = RELEASE_0_15
+RELEASE = PREVIOUS_RELEASE
 EXTENSION_SEED = 0
 """An order follows an extension of the hours."""
 OVERTIME_SEED = 44
@@ -39,31 +39,6 @@ def test_changed_result_passes_only_as_an_announced_correction(old, monkeypatch)
         return compare(program, old=results, new=results | {changed: "another result"})
 
     assert compare_with("Each release opens the stored data")["is_first"] == 1
-    for announcement in (
-        "a sentence that the changelog lacks",
-        "a bill could include the next round",
-    ):
+    for announcement in "a sentence that the changelog lacks", "`members` names no witnesses":
         with pytest.raises(ChangedResult, match="another result"):
             compare_with(announcement)
-
-
-def test_only_a_halt_by_a_lone_host_may_have_an_earlier_expiry():
-    order, stop, halt = Order("host", "TEA", "buy", 10), Stop("host"), Listing("TEA", "halt")
-
-    def compare_expiry(*steps, new=0, name="host: TEA order 0 last expiry"):
-        program, place = Program(None, [[order], list(steps)]), Place(1, None, name)
-        return compare(program, old={place: 1}, new={place: new})
-
-    assert compare_expiry(stop, halt) == {"lone_halt_has_the_held_time": 1}
-    for steps in (
-        [halt],
-        [halt, stop],
-        [Stop("guest"), halt],
-        [stop, order._replace(who="guest"), halt],
-        [stop, halt._replace(symbol="JAM")],
-    ):
-        with pytest.raises(ChangedResult):
-            compare_expiry(*steps)
-    for change in ({"new": -1}, {"new": 2}, {"new": None}, {"name": "host: TEA order 0 expires"}):
-        with pytest.raises(ChangedResult):
-            compare_expiry(stop, halt, **change)

@@ -41,6 +41,7 @@ async def submit(network, name, side, price):
 
 @pytest.mark.parametrize("loss", [0, 0.3])
 @pytest.mark.parametrize(("undialable", "place"), [("alice", "bob"), ("bob", "peer 8139770e")])
+@pytest.mark.release
 async def test_orders_of_both_sides_merge_without_witnesses(
     old, tmp_path, caplog, undialable, place, loss
 ):
@@ -96,6 +97,7 @@ async def test_quorum_of_upgraded_witnesses_finalizes_and_the_last_catches_up(ol
         assert await network.check_settlement() == 0
 
 
+@pytest.mark.release
 async def test_trades_that_the_old_quorum_finalizes_meanwhile_stay(old, tmp_path):
     async with mixed_network(old, tmp_path, members=WITNESSES) as network:
         await network.start(old, *WITNESSES)
@@ -157,6 +159,7 @@ async def test_lost_store_with_only_old_contacts_signs_nothing_and_names_the_cau
 
 
 @pytest.mark.parametrize("store", ["lost", None])
+@pytest.mark.release
 async def test_peer_without_its_log_awaits_the_upgrade_of_a_named_holder(old, tmp_path, store):
     """Carol was upgraded first, and would confirm a log that lacks Alice's second order."""
     async with mixed_network(old, tmp_path, members=NAMES[:3], witnesses=0) as network:
@@ -187,6 +190,7 @@ async def test_peer_without_its_log_awaits_the_upgrade_of_a_named_holder(old, tm
             assert alice.entry_count == 3
 
 
+@pytest.mark.release
 async def test_recovering_sole_witness_awaits_the_upgrade_of_a_named_member(old, tmp_path):
     """Only Bob has her last seal, which covers no entry of hers."""
     async with mixed_network(old, tmp_path, members=NAMES[:3], witnesses=1) as network:

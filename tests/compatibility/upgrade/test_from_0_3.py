@@ -63,6 +63,7 @@ async def test_upgraded_quorum_activates_and_the_others_follow(
         assert await network.check_settlement() == 2
 
 
+@pytest.mark.release
 async def test_witness_that_missed_the_pruned_trades_takes_part_in_activation(
     old: ModuleType, tmp_path: Path
 ) -> None:
@@ -76,6 +77,7 @@ async def test_witness_that_missed_the_pruned_trades_takes_part_in_activation(
         assert await network.check_settlement() == 3
 
 
+@pytest.mark.release
 async def test_pending_approvals_of_the_old_version_count_after_the_upgrade(
     old: ModuleType, tmp_path: Path
 ) -> None:
@@ -109,6 +111,7 @@ class UsersStore:
             yield SimpleNamespace(stored=opened.stored, write=opened.write)
 
 
+@pytest.mark.release
 async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next_network(
     old: ModuleType, package_of, tmp_path: Path
 ) -> None:
@@ -145,6 +148,7 @@ async def test_store_that_ends_at_a_listing_by_the_old_version_moves_to_the_next
 # ------------------------------------------------------------------ the history before activation
 
 
+@pytest.mark.release
 async def test_ledger_begins_at_the_checkpoint_before_activation(
     old: ModuleType, tmp_path: Path
 ) -> None:

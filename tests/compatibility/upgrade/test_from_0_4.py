@@ -15,7 +15,7 @@ from compatibility.upgrade.mixed_network import (
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.release]
 
 RELEASE = RELEASE_0_4
 UPGRADED, QUORUM = NAMES[:2], NAMES[:3]

@@ -6,7 +6,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 
-pytestmark = [pytest.mark.long, virtual_time]
+pytestmark = [pytest.mark.long, pytest.mark.release, virtual_time]
 
 RELEASE = RELEASE_0_5
 QUORUM = NAMES[:3]

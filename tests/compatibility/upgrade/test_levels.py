@@ -18,7 +18,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.log.seal import ACCEPT
 
-pytestmark = [pytest.mark.long, virtual_time]
+pytestmark = [pytest.mark.long, pytest.mark.release, virtual_time]
 
 RELEASE = RELEASE_0_15
 WITNESSES = NAMES[:4]

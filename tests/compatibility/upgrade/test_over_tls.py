@@ -50,6 +50,7 @@ async def test_dial_to_the_old_release_warns(old, caplog):
 
 
 @pytest.mark.trio
+@pytest.mark.release
 async def test_dial_from_the_old_release_warns_and_is_told_the_remedy(old, caplog):
     async with open_peer(gb, 1) as alice, open_peer(old, 2) as bob, bob.events() as events:
         bob.join(alice.address)
@@ -62,6 +63,7 @@ async def test_dial_from_the_old_release_warns_and_is_told_the_remedy(old, caplo
 
 @pytest.mark.trio
 @pytest.mark.parametrize("is_relay_old", [False, True])
+@pytest.mark.release
 async def test_tunnel_through_the_other_release_warns(old, caplog, is_relay_old):
     versions = (old, gb) if is_relay_old else (gb, old)
     witnesses = [keypair(number).peer_id for number in (2, 3)]
@@ -84,6 +86,7 @@ async def test_guest_of_an_old_inviter_gets_the_remedy_and_is_not_admitted(old):
 
 
 @pytest.mark.trio
+@pytest.mark.release
 async def test_old_guest_gets_the_remedy_and_its_invitation_works_after_the_upgrade(old, caplog):
     async with gb.start_market("ann", listen=HERE) as ann:
         invitation = ann.invite()
@@ -97,6 +100,7 @@ async def test_old_guest_gets_the_remedy_and_its_invitation_works_after_the_upgr
 
 
 @pytest.mark.trio
+@pytest.mark.release
 async def test_orders_in_member_folders_merge_after_the_upgrade(old, monkeypatch):
     def order(version, side, price):
         return version.LimitOrder("DEMO", side, price=price, quantity=1)
@@ -129,6 +133,7 @@ async def test_orders_in_member_folders_merge_after_the_upgrade(old, monkeypatch
 
 
 @pytest.mark.trio
+@pytest.mark.release
 async def test_prompt_at_a_terminal_shows_the_warning(old):
     async with open_peer(old, 1) as alice:
         alice.genesis.save("fair.network")

@@ -1,4 +1,4 @@
-"""Packed history has the results of 0.15 without packing, and those of the reference model.
+"""Packed history has the results of the previous release without packing, and of the model.
 
 The stories, and the two comparisons, are in ``packed/``. Odd seeds interleave replays with
 arrivals.
@@ -7,20 +7,20 @@ arrivals.
 from collections import Counter
 
 import pytest
-from compatibility.upgrade.mixed_network import RELEASE_0_15
+from compatibility.previous import PREVIOUS_RELEASE
 from compatibility.upgrade.packed import faults
 from compatibility.upgrade.packed.against_model import DiffersFromModel
 from compatibility.upgrade.packed.against_release import DiffersFromRelease
 from compatibility.upgrade.packed.play import play
 from compatibility.upgrade.packed.stories import draw_story
-from support.legacy_roots import use_legacy_roots
+from support.repetition import release_except
 
 pytestmark = pytest.mark.long
 
-RELEASE = RELEASE_0_15
+RELEASE = PREVIOUS_RELEASE
 AT_ONCE_SEEDS = 0, 4
 INTERLEAVED_SEEDS = 3, 5
-"""The stories of CI, each of which has every kind of incident."""
+"""Each of these stories has every kind of incident."""
 FURTHER_SEEDS = range(100, 200, 10)
 """The first of each ten seeds. Together they have every kind of incident."""
 
@@ -46,26 +46,18 @@ SEED_BY_FAULT = {
 each_fault = pytest.mark.parametrize("plant", SEED_BY_FAULT)
 
 
-def play_against_both(seed: int, old) -> Counter[str]:
-    """Play a story twice, since the model has today's roots, and the release the earlier ones."""
-    counts = play(draw_story(seed), release=None)
-    with pytest.MonkeyPatch.context() as monkeypatch:
-        use_legacy_roots(monkeypatch)
-        return counts | play(draw_story(seed), release=old, with_model=False)
-
-
 def missing(counts: Counter[str], *labels: str) -> list[str]:
     return [label for label in labels if not counts[label]]
 
 
-@pytest.mark.parametrize("seed", AT_ONCE_SEEDS)
+@pytest.mark.parametrize("seed", release_except(AT_ONCE_SEEDS, 4))
 def test_replays_at_once_give_the_same_updates_and_reads(seed, old):
-    assert not missing(play_against_both(seed, old), *INCIDENTS)
+    assert not missing(play(draw_story(seed), release=old), *INCIDENTS)
 
 
-@pytest.mark.parametrize("seed", INTERLEAVED_SEEDS)
+@pytest.mark.parametrize("seed", release_except(INTERLEAVED_SEEDS, 3))
 def test_interleaved_replays_keep_prefixes_and_end_with_the_same_reads(seed, old):
-    assert not missing(play_against_both(seed, old), *INCIDENTS, *INTERLEAVINGS)
+    assert not missing(play(draw_story(seed), release=old), *INCIDENTS, *INTERLEAVINGS)
 
 
 @pytest.mark.soak
@@ -73,18 +65,19 @@ def test_interleaved_replays_keep_prefixes_and_end_with_the_same_reads(seed, old
 def test_further_stories_have_the_same_results(first, old):
     counts = Counter[str]()
     for seed in range(first, first + FURTHER_SEEDS.step):
-        counts += play_against_both(seed, old)
+        counts += play(draw_story(seed), release=old)
     assert not missing(counts, *INCIDENTS, *INTERLEAVINGS)
 
 
+@pytest.mark.release
 @each_fault
-@pytest.mark.usefixtures("legacy_roots")
-def test_comparison_with_0_15_catches_a_planted_fault(plant, old, monkeypatch):
+def test_comparison_with_the_release_catches_a_planted_fault(plant, old, monkeypatch):
     plant(monkeypatch)
     with pytest.raises(DiffersFromRelease):
         play(draw_story(SEED_BY_FAULT[plant]), release=old, with_model=False)
 
 
+@pytest.mark.release
 @each_fault
 def test_comparison_with_the_model_catches_a_planted_fault(plant, monkeypatch):
     plant(monkeypatch)

@@ -1,4 +1,4 @@
-"""Compares a packing replica with one of 0.15, which is told to keep all commands in one engine."""
+"""Compares a packing replica with one of the previous release, which does not pack."""
 
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
@@ -17,7 +17,7 @@ Reads = Iterator[tuple[object, object]]
 
 
 class DiffersFromRelease(AssertionError):
-    """A result is not that of 0.15."""
+    """A result is not that of the previous release."""
 
 
 def check_updates(ours: Player, theirs: Player) -> None:
@@ -80,7 +80,7 @@ def _whole_reads(player: Player, symbol: str, random: Random) -> Reads:
     replica, history = player.replica, player.history(symbol)
     live, book = replica.market(symbol), replica.queries.book(symbol)
     yield "history", replica.queries.history(symbol)
-    yield "history since", player.update_since(symbol, random.randrange(250))
+    yield "history since", history.update_since(random.randrange(250))
     yield "commands", replica.queries.commands(symbol)
     yield "book", (book.orders, book.root, replica.depth(symbol, 5, local_ms=player.now_ms))
     yield "final book", history.final_book().root
@@ -94,7 +94,7 @@ def _newest_reads(player: Player, symbol: str, last: int | None, random: Random)
     yield ("trades", last), queries.trades(symbol, last)
     yield ("closed orders", last), queries.closed_orders([symbol], last)
     for author in (OWNER, random.choice(AUTHORS[1:])):
-        yield ("trades of an author", last), player.trades_of(symbol, author, last)
+        yield ("trades of an author", last), queries.trades(symbol, last, author=author)
         for since in (None, random.randrange(200)):
             yield ("fills", last, since), retained.fills(author, last, since=since)
 
@@ -126,7 +126,7 @@ def _log_reads(player: Player, random: Random) -> Reads:
 
 def _require_equal(label: object, ours: object, theirs: object) -> None:
     if _plain(ours) != _plain(theirs):
-        raise DiffersFromRelease(f"{label}: {ours!r:.2000}, but 0.15 has {theirs!r:.2000}")
+        raise DiffersFromRelease(f"{label}: {ours!r:.2000}, but the release has {theirs!r:.2000}")
 
 
 def _plain(value: Any) -> Any:

@@ -1,6 +1,6 @@
-"""Plays a story on a packing replica, beside a replica of 0.15 and the reference model.
+"""Plays a story on a packing replica, beside one of the previous release and the reference model.
 
-0.15 completes each replay at once. If ours does too, every update must be the same. In an
+The release completes each replay at once. If ours does too, every update must be the same. In an
 interleaved story, the two are compared at common cuts, and whenever ours has no replay left.
 """
 

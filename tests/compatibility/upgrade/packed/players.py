@@ -1,4 +1,4 @@
-"""Players: a replica of 0.15 or of this version, with a store file, that a story drives."""
+"""Players: a replica of the previous release or of this version, which a story drives."""
 
 from collections import deque
 from importlib import import_module
@@ -35,12 +35,6 @@ class Player:
 
     def history(self, symbol: str) -> Any:
         return self.replica.history(symbol)
-
-    def update_since(self, symbol: str, position: int) -> Any:
-        return self.history(symbol).update_since(position)
-
-    def trades_of(self, symbol: str, author: bytes, last: int | None) -> list[Any]:
-        return self.replica.queries.trades(symbol, last, author=author)
 
     # ---------------------------------------------------------------- entries
 
@@ -88,7 +82,7 @@ class Player:
         self.apply()
 
     def _load(self) -> Any:
-        restore = self.module("replica.stored").restored
+        restore = self.module("storage.restoring").restored
         return restore(self.genesis, self._file.load(), local_ms=self.now_ms, owner=OWNER)
 
     # ---------------------------------------------------------------- repairs
