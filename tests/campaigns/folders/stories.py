@@ -5,5 +5,8 @@ from campaigns.folders.steps import Story
 
 
 def copy_is_kept_after_its_original_has_become_the_only_member():
-    steps = "old_store ann, copy bob, start ann, clock ann, start_copy bob, replace"
-    play(Story.parse(f"1 guests, seed 269129135845: {steps}"))
+    """Bob replaces Ann while a copy of his folder runs. In the end he stops one of the two, chosen
+    at random, so the story is played many times.
+    """
+    for seed in range(20):
+        play(Story.parse(f"1 guests, seed {seed}: copy bob, start_copy bob, replace"))

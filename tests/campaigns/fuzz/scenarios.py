@@ -19,7 +19,7 @@ RANDOM_SCRIPTS = 150
 # Indices into the message kinds of `Grammar`.
 _COMPARE, _PING, _EVIDENCE, _GET_SEALS, _GET_HANDOVERS, _FLAGS = 2, 7, 11, 15, 17, 26
 _SLOW_DOWN_PING = (25, 3, 64)  # the kinds about links, the last of them, and its flags
-_ONE_ORDER = (0, 0, 0, 3, 4, 0)
+ONE_ORDER = (0, 0, 0, 3, 4, 0)
 _TRUE_CUT, _FALSE_CUT, _NO_CUT = (0,), (1, 0, 0), (2,)  # one choice for each of four cuts
 # The kind and the offset of an offer. After another reply, both are read as idle steps.
 _TWO_LATER_OFFERS, _NO_OFFER = 2 << 6 | 5 << 3, 2 << 3 | 1
@@ -77,7 +77,7 @@ def further_logs() -> Iterator[bytes]:
 
 def old_copy_after_a_clean_stop() -> bytes:
     """Return a script in which A returns to the state of its clean stop, and signs again."""
-    submit, leave, restore = step("submit", *_ONE_ORDER), step("use", 0), step("restart", 1, 1)
+    submit, leave, restore = step("submit", *ONE_ORDER), step("use", 0), step("restart", 1, 1)
     return opening(Kind.ALONE) + submit + leave + submit + restore + submit
 
 
@@ -212,8 +212,8 @@ def submit_behind_a_fork() -> bytes:
     stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
-            step("submit", *_ONE_ORDER),
-            step("submit", *_ONE_ORDER),
+            step("submit", *ONE_ORDER),
+            step("submit", *ONE_ORDER),
             step("send_message", _EVIDENCE, len(ATTACKERS), 0, 2, 0),
             step("complete_write"),
             step("complete_write"),
@@ -230,7 +230,7 @@ def void_by_our_own_entry() -> bytes:
     stolen_key = Kind.ATTACKER | Kind.ALONE | Kind.STOLEN_KEY
     return opening(stolen_key, Pace.VERIFIES) + b"".join(
         [
-            step("submit", *_ONE_ORDER),
+            step("submit", *ONE_ORDER),
             entries_step(len(ATTACKERS), MAIN),
             step("wait", 6),
             step("complete_write"),
@@ -249,8 +249,8 @@ def recheck_behind_a_write() -> bytes:
         [
             step("wait", _SECOND),
             step("wait", _SECOND),
-            step("submit", *_ONE_ORDER),
-            step("submit", *_ONE_ORDER),
+            step("submit", *ONE_ORDER),
+            step("submit", *ONE_ORDER),
             step("use", 2, 4, 0),
             step("fail_write", 0),
         ]
@@ -264,7 +264,7 @@ def false_request_to_slow_down() -> bytes:
     return opening(Kind.ATTACKER | Kind.LINKED | Kind.ALONE | Kind.MEMBERS_ONLY) + b"".join(
         [
             step("send_message", *_SLOW_DOWN_PING, *_ZERO),
-            step("submit", *_ONE_ORDER),
+            step("submit", *ONE_ORDER),
             *[step("wait", 4)] * 12,
             *[step("wait", _SECOND)] * 12,
         ]

@@ -7,9 +7,9 @@ from campaigns.open.network import Ending
 from campaigns.open.world import LARGE, World
 
 
-def recent_regular_returns_without_store_or_contact(seed=5):
-    """The newcomer has dialled its lasting links itself, so nobody awaits it. Nine of the first 20
-    seeds fail.
+def recent_regular_returns_without_store_or_contact():
+    """The newcomer has dialled its lasting links itself, so nobody awaits it. Whether somebody
+    dials it all the same is about as likely as not, so the story is played many times.
     """
 
     async def loss_after_a_short_stay(network):
@@ -21,4 +21,5 @@ def recent_regular_returns_without_store_or_contact(seed=5):
         await trio.sleep(90)
         await network.start(newcomer, contacts=[], rejoin=True)
 
-    play([loss_after_a_short_stay], World(size=LARGE), seed)
+    for seed in range(5, 25):
+        play([loss_after_a_short_stay], World(size=LARGE), seed)
