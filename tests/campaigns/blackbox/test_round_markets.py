@@ -50,7 +50,7 @@ def test_campaign_begins_with_the_market_that_the_guide_advises():
 
 @pytest.mark.long
 def test_first_round_is_listed_although_the_witnesses_need_tunnels():
-    """Found by ``black-box-markets --seed=966350687136 --size=10``."""
+    """Found by ``black-box --variant=markets --seed=966350687136 --size=10``."""
     link, steps = gb.Link(latency=(0.005, 0.05)), (testing.TradeWithProgram(0),)
     schedule = testing.Schedule(peers=5, witnesses=4, dialable=(4,), link=link, steps=steps)
     assert check_case(Case(schedule, seed=3))["rounds"] > 1

@@ -1,7 +1,7 @@
 """Tests that kill a peer: acknowledged orders survive, the log never forks, and retrying unanswered
 calls places each order exactly once.
 
-These tests are samples; ``make soak-crash`` performs a thousand kills or more.
+These tests are samples; ``python -m tests.campaigns crash --count 1000`` performs more kills.
 """
 
 from pathlib import Path

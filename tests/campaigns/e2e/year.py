@@ -10,10 +10,10 @@ again. At the end, every acknowledged order must be accounted for, and all ledge
 After a failure, the folder with the logs and stores is kept.
 """
 
-import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from random import Random
 from shutil import rmtree
@@ -32,29 +32,29 @@ MIN_MEMBERS, MAX_MEMBERS = 4, 7
 """The bounds on the number of members, for admissions and removals."""
 
 
-def play_year(seed: int, *, minutes: float = 10, only: str = "") -> Counter[str]:
-    """Run all kinds of incidents, or each of ``only`` once on the current version."""
+def play_year(seed: int, *, size: int = len(INCIDENTS), only: str = "") -> Counter[str]:
+    """Run ``size`` incidents of all kinds, or each of ``only`` once on the current version."""
     if not only:
-        return _play(incident_names(60 * minutes, [*INCIDENTS], seed), RELEASED, seed, 2.0)
+        return _play(islice(incident_names([*INCIDENTS], seed), size), RELEASED, seed, 2.0)
     if unknown := {*only.split(",")} - {*INCIDENTS}:
         raise SystemExit(f"unknown incidents {unknown}: choose from {', '.join(INCIDENTS)}")
     return _play(only.split(","), None, seed, 2.0)
 
 
-def play_network(seed: int, *, minutes: float = 10) -> Counter[str]:
-    """Inject only link and process faults. Odd seeds have no witnesses."""
-    return _play_network(seed, minutes, has_witnesses=seed % 2 == 0)
+def play_network(seed: int, *, size: int = len(NETWORK)) -> Counter[str]:
+    """Inject ``size`` link and process faults. Odd seeds have no witnesses."""
+    return _play_network(seed, size, has_witnesses=seed % 2 == 0)
 
 
 @with_tiny_windows
-def play_tiny_network(seed: int, *, minutes: float = 10) -> Counter[str]:
-    return _play_network(seed, minutes, has_witnesses=False)
+def play_tiny_network(seed: int, *, size: int = len(NETWORK)) -> Counter[str]:
+    return _play_network(seed, size, has_witnesses=False)
 
 
-def _play_network(seed: int, minutes: float, *, has_witnesses: bool) -> Counter[str]:
+def _play_network(seed: int, size: int, *, has_witnesses: bool) -> Counter[str]:
     delay_s = Random(f"weather {seed}").choice([0.0, 0.001, 0.01, 0.05])
     club = {"default": Condition(delay_s=(delay_s, 2 * delay_s)), "has_witnesses": has_witnesses}
-    return _play(incident_names(60 * minutes, [*NETWORK], seed), None, seed, 10.0, **club)
+    return _play(islice(incident_names([*NETWORK], seed), size), None, seed, 10.0, **club)
 
 
 def _play(
@@ -68,14 +68,11 @@ def _play(
     return counts
 
 
-def incident_names(length_s: float, names: Sequence[str], seed: int) -> Iterator[str]:
-    """Yield incident names for ``length_s`` seconds, in shuffled cycles that contain each once."""
-    random, end_s = Random(f"mishaps {seed}"), time.monotonic() + length_s
+def incident_names(names: Sequence[str], seed: int) -> Iterator[str]:
+    """Yield incident names without end, in shuffled cycles that contain each once."""
+    random = Random(f"mishaps {seed}")
     while True:
-        for name in random.sample(names, len(names)):
-            if time.monotonic() > end_s:
-                return
-            yield name
+        yield from random.sample(names, len(names))
 
 
 async def run_year(

@@ -35,8 +35,9 @@ class Violation(AssertionError):
 
 
 def play_sweep(seed, *, only="", replay=None):
-    """Sweep the cases whose names begin with the pattern ``only``, or play the story ``replay``.
-    Print and return the counts. Raises Violation, after the last case.
+    """Sweep the seed's case, or those whose names begin with the pattern ``only``, or play the
+    story ``replay``. Consecutive seeds go through all cases. Print and return the counts. Raises
+    Violation, after the last case.
     """
     return _sweep(seed, CASES, only, replay)
 
@@ -47,6 +48,9 @@ def play_tiny(seed, *, only="", replay=None):
 
 
 def _sweep(seed, named_cases, only, replay):
+    # The cases are shuffled, so that a few consecutive seeds meet many kinds of network.
+    names = random.Random(0).sample([*named_cases], len(named_cases))
+    only = only or names[seed % len(names)]
     pattern, *stops = replay.split() if replay else [f"{only}*"]
     cases = [case for name, case in named_cases.items() if fnmatch(name, pattern)]
     assert cases, f"no case matches {pattern}; there are {', '.join(named_cases)}"

@@ -35,7 +35,7 @@ IN_CI = (
     "guest:lost-part:folder:cat",
     "autopilot:lost:folder:cat",
 )
-"""The release check plays all cases, as the campaign ``stops``."""
+"""The campaign ``stops`` plays all cases."""
 
 
 @pytest.mark.parametrize("name", IN_CI)
