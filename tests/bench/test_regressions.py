@@ -100,6 +100,7 @@ def test_earlier_or_unrelated_items_state_no_regression(releases):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_real_runs_are_compared_with_a_commit(tmp_path):
     if subprocess.run(["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True).returncode:
         pytest.skip("needs the git history")

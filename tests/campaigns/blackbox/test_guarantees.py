@@ -107,6 +107,7 @@ def test_peer_converges_after_missing_listings_in_a_partition():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_member_recovers_its_trades_after_being_offline_during_listings():
     absence = Begin(Absence(0)), LIST_JAM, FINER_TEA, FINER_JAM, RunFor(3000), End(0)
     counts = check_case(case_of(RunFor(3000), *absence, RunFor(700), Begin(Crash(0)), End(4)))

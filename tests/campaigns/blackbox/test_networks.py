@@ -34,6 +34,7 @@ def test_guarantees_hold_over_tcp_links():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_tunnels_on_slow_links_recover_after_the_only_relay_loses_its_store():
     distant = Begin(LinkQuality(gb.Link(latency=(1.0, 1.1))))
     case = case_of(RunFor(3000), distant, Begin(Crash(4, "lost")), End(1), RunFor(30_000))

@@ -4,6 +4,7 @@ import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.byzantine import requester
 from campaigns.byzantine.requester import ACTS, NO_OLD, NO_SEATS, play_requests
+from support.repetition import distinct
 
 from gossipbook.finality.autopilot import requests
 from gossipbook.finality.autopilot.pilot import Autopilot
@@ -13,7 +14,9 @@ from gossipbook.replica.member_changes import MemberChange
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize(("seats", "acts"), [(1, ACTS[::2]), (3, ACTS[1::2])], ids=["1", "3"])
+@pytest.mark.parametrize(
+    ("seats", "acts"), distinct([(1, ACTS[::2]), (3, ACTS[1::2])], in_ci=1), ids=["1", "3"]
+)
 def test_requests_cost_little_and_honest_calls_pass(seats, acts):
     assert play_requests(0, seats=seats, acts=acts)["seconds"]
 

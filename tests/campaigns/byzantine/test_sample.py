@@ -21,7 +21,7 @@ from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
 from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
-from support.repetition import distinct
+from support.repetition import distinct, repeated
 
 SAMPLE = {
     "votes": staged([Rule("Votes.seals.*.time_ms", "-1"), Rule("Compare.view", "max")], "witness"),
@@ -64,7 +64,7 @@ SAMPLE = {
 }
 
 
-@pytest.mark.parametrize("name", distinct([*SAMPLE], in_ci=6))
+@pytest.mark.parametrize("name", distinct([*SAMPLE], in_ci=4))
 def test_guarantees_hold(name):
     outcome = play(SAMPLE[name])
     outcome.check()
@@ -80,9 +80,10 @@ def test_lasting_liar_takes_no_address():
 
 
 @pytest.mark.long
-def test_command_plays_random_cases(capsys):
-    assert [main(["byzantine", f"--seed={seed}"]) for seed in range(3)] == [0] * 3
-    assert capsys.readouterr().out.count("byzantine: no failure") == 3
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
+def test_command_plays_random_cases(seed, capsys):
+    assert main(["byzantine", f"--seed={seed}"]) == 0
+    assert "byzantine: no failure" in capsys.readouterr().out
 
 
 def test_drawn_case_is_read_back_from_its_command():

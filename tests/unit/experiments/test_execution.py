@@ -104,6 +104,7 @@ def test_interrupt_ends_all_processes_quietly_and_keeps_the_finished_rows(interr
     assert interrupted(interrupt) == (-signal.SIGINT, "cleaned up")
 
 
+@pytest.mark.release
 def test_run_that_ignores_its_cancellation_is_killed(interrupted, monkeypatch):
     monkeypatch.setenv("STUBBORN", "1")
     assert interrupted(lambda study: study.send_signal(signal.SIGINT)) == (-signal.SIGINT, "")

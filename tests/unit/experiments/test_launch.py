@@ -46,6 +46,7 @@ def measure(temporary_folder, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_code_is_restored_after_the_temporary_folder_was_cleaned(measure, temporary_folder):
     shutil.rmtree(temporary_folder)
     file = Path(measure()["measures"]["file"])

@@ -7,7 +7,7 @@ import re
 import pytest
 import trio
 from support.protocol_driver import key
-from support.repetition import release_except
+from support.repetition import distinct, release_except
 from support.several_logs import opening, overlapping_ann
 from support.shop import ANN, BOB, ORDER
 from support.town import EPOCH_S, open_town
@@ -229,7 +229,17 @@ async def trade(peers, seconds, *, pause_s=0.2):
 
 @pytest.mark.parametrize(
     ("witnesses", "skew_s", "size"),
-    [([], 1.9, 2), ([], -1.9, 2), ([], 40, 3), ([ANN], 40, 2), ([BOB], -40, 2), ([BOB, CAT], 9, 3)],
+    distinct(
+        [
+            ([], 1.9, 2),
+            ([], -1.9, 2),
+            ([], 40, 3),
+            ([ANN], 40, 2),
+            ([BOB], -40, 2),
+            ([BOB, CAT], 9, 3),
+        ],
+        in_ci=4,
+    ),
 )
 @virtual_time
 async def test_steady_orders_with_clocks_that_are_corrected_are_silent(witnesses, skew_s, size):

@@ -41,6 +41,7 @@ async def test_text_of_a_listing_names_only_the_markets_that_changed() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 async def test_listing_does_not_interrupt_trading_or_subscriptions() -> None:
     trade_ids, waits = list[gb.CommandId](), list[float]()
 

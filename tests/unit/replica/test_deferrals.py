@@ -49,6 +49,7 @@ def with_deferred_entry(genesis=GENESIS):
     return replica, late
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3_000), ORDERS), min_size=8))
 def test_books_and_updates_equal_a_replay_of_prefixes(writes):
     replica, authors, events = downloading(), [TestAuthor(n) for n in range(4)], set()

@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 import pytest
 from reference.authors import GENESIS, START_MS, at, buy, sell
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook.book.payload import encode_payload
@@ -46,7 +47,7 @@ def test_estimate_holds_for_single_orders_batches_and_many_keys(keys, entries, b
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("keys", "entries", "batch"), [(1, 2_500, 1), (1, 120, 100), (1_000, 1, 1)]
+    ("keys", "entries", "batch"), distinct([(1, 2_500, 1), (1, 120, 100), (1_000, 1, 1)], in_ci=1)
 )
 def test_estimate_holds_for_a_packed_history(keys, entries, batch):
     now_ms = START_MS + 3_600_000

@@ -99,6 +99,7 @@ def test_witness_that_was_offline_is_asked_only_for_what_is_still_pending():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_byzantine_witness_can_neither_flood_a_witness_nor_crowd_out_another():
     cluster = cluster_of()
     for number in range(100):

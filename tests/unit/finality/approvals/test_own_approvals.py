@@ -70,7 +70,7 @@ def answers(approvals):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(30), in_ci=3))
+@pytest.mark.parametrize("seed", repeated(range(30), in_ci=1))
 def test_answers_are_the_same_after_a_restart(seed):
     random = SeededRandom(seed)
     cluster = cluster_of(4, every=random.choice([8, 30, 1_000]), seed=seed)

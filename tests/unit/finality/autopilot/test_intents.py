@@ -7,6 +7,7 @@ import trio
 from support.club import GENESIS, ORDER, club, place_promptly, seated
 from support.guests import final_reply, invite
 from support.protocol_driver import key
+from support.repetition import distinct
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -237,7 +238,7 @@ async def test_prompt_names_a_member_for_everybody_without_a_seat(tmp_path):
         assert answer.fields["done"] and cluster.peers[0].all_names[guest] == "fay"
 
 
-@pytest.mark.parametrize("lost_key", [False, True])
+@pytest.mark.parametrize("lost_key", distinct([False, True], in_ci=1))
 @pytest.mark.parametrize("arrival_s", [0, 31], ids=["before", "after"])
 async def test_invitation_survives_the_demotion_of_its_inviter(lost_key, arrival_s):
     async def arrive():

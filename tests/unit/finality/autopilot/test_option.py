@@ -36,6 +36,7 @@ def test_start_founds_a_majority_market_whose_folder_forgets_the_option(tmp_path
     assert "restart it with --autopilot" not in first.stderr
 
 
+@pytest.mark.release
 def test_refusal_leaves_a_hosts_folder_as_it_was(tmp_path):
     start(tmp_path)
     refused = start(tmp_path, "--autopilot")

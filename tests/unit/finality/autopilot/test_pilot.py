@@ -292,6 +292,7 @@ async def test_witnesses_without_a_quorum_sign_nothing_and_name_who_must_return(
         assert ann.entry_count == entry_count
 
 
+@pytest.mark.release
 async def test_few_volunteers_among_more_members_than_links_find_each_other():
     config = gb.GossipConfig(link_target=2, links_dialled=1, renew_us=10**9)
     async with club(14, witnesses=3, config=config) as cluster:

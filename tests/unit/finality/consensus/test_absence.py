@@ -177,6 +177,7 @@ def redial(cluster, liar, every_s):
     again()
 
 
+@pytest.mark.release
 def test_liar_that_backdates_and_redials_gets_three_seconds_and_a_twentieth_of_the_time():
     cluster = group(link=NEAR)
     backdater = Backdater(cluster, DAN, commands=1)

@@ -246,6 +246,7 @@ def check_client_ids(batches: list[Any]) -> None:
 # ---------------------------------------------------------------- the tests
 
 
+@pytest.mark.release
 @real_time
 async def test_bot_saves_each_fill_once_despite_crashes_pruning_and_state_sync(
     tmp_path: Path,
