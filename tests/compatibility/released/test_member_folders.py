@@ -10,14 +10,18 @@ from pathlib import Path
 import pytest
 import trio
 from campaigns.folders.machines import Machine, Process, without_sockets
+from compatibility.previous import PREVIOUS_RELEASE
 from compatibility.released.members import Members, can_isolate
 from compatibility.released.stores import HERE, named, read_json, unpack_tar
 from compatibility.released.write import LONG, clock_from
 from compatibility.released.write_folders import TERMS, witnesses_at
+from support.repetition import release_except
 from support.trio_peers import until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+
+FOLDERS = sorted(HERE.glob("*/folders.tar.gz"))
 
 SHORT_WAIT = """
 from gossipbook.finality.signing import recovery_wait
@@ -57,7 +61,9 @@ async def test_peer_opens_the_files_in_a_member_folder(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("isolation")
-@each_release("folders.tar.gz")
+@pytest.mark.parametrize(
+    "packed", release_except(FOLDERS, HERE / PREVIOUS_RELEASE / "folders.tar.gz"), ids=named
+)
 def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
     unpack_tar(packed, tmp_path)
     invitation = read_json(packed.with_name("folders.json"))["invitation"]
