@@ -14,18 +14,21 @@ from campaigns.crash.fork_server import ForkServer
 from campaigns.crash.scratch import keeping_evidence
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Counts, Trial
-from support.repetition import repeated
+from support.repetition import distinct, repeated
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "every"),
-    [
-        ("starting", 67),
-        ("recovering", 23),
-        ("checkpointing", 83),
-        ("returning", 101),
-    ],
+    distinct(
+        [
+            ("starting", 67),
+            ("recovering", 23),
+            ("checkpointing", 83),
+            ("returning", 101),
+        ],
+        in_ci=2,
+    ),
 )
 def test_io_error_at_any_disk_call_loses_no_acknowledged_order(
     runner: ScriptRunner, script: str, every: int, tmp_path: Path

@@ -12,6 +12,7 @@ from campaigns.crash.fork_server import ForkServer
 from campaigns.crash.scratch import keeping_evidence
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Counts, Trial, run_random_trial
+from support.repetition import distinct
 
 KILLS = 26
 MAX_KILL_AFTER_S = 30
@@ -66,19 +67,22 @@ def test_killed_witness_keeps_its_entries_and_casts_no_conflicting_vote(
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "every"),
-    [
-        ("starting", 47),
-        ("recovering", 17),
-        ("checkpointing", 41),
-        ("repairing", 37),
-        ("pruning", 67),
-        ("returning", 17),
-        ("joining", 23),
-        ("continuing", 61),
-        ("following", 71),
-        ("listing", 61),
-        ("last-word", 17),
-    ],
+    distinct(
+        [
+            ("starting", 47),
+            ("recovering", 17),
+            ("checkpointing", 41),
+            ("continuing", 61),
+            ("repairing", 37),
+            ("pruning", 67),
+            ("returning", 17),
+            ("joining", 23),
+            ("following", 71),
+            ("listing", 61),
+            ("last-word", 17),
+        ],
+        in_ci=4,
+    ),
 )
 def test_acknowledged_orders_survive_kill_at_any_disk_call(
     runner: ScriptRunner, script: str, every: int, tmp_path: Path

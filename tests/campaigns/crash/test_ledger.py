@@ -12,13 +12,14 @@ from campaigns.crash.ledger import SCENARIOS
 from campaigns.crash.scratch import keeping_evidence
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Counts
+from support.repetition import release_except
 
 pytestmark = pytest.mark.long
 
 SAMPLES = 6
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize("name", release_except(SCENARIOS, "ledger-writing", "ledger-retention"))
 def test_no_trade_is_lost_by_a_power_loss_at_any_sync_or_rename(
     runner: ScriptRunner, name: str, tmp_path: Path
 ) -> None:

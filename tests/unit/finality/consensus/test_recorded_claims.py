@@ -3,6 +3,7 @@
 import pytest
 import trio
 from support.protocol_driver import key
+from support.repetition import distinct
 from support.shop import ANN, BOB, ORDER, Shop
 from support.virtual_time import virtual_time
 
@@ -79,7 +80,10 @@ async def stop_during_the_members_delivery(shop, how, *, member_late_s):
 
 @pytest.mark.parametrize(
     ("how", "late_s", "is_open"),
-    [("empty", 0, False), ("backup", 2.5, False), ("backup", 2.5, True), ("corrupt", 0, False)],
+    distinct(
+        [("empty", 0, False), ("backup", 2.5, False), ("backup", 2.5, True), ("corrupt", 0, False)],
+        in_ci=1,
+    ),
 )
 @virtual_time
 async def test_members_claim_outlasts_restarts_until_one_run_has_waited(

@@ -140,6 +140,7 @@ def test_page_stays_current_after_market_changes_and_state_sync(browser: Browser
         expect(bids).to_have_count(0)
 
 
+@pytest.mark.release
 def test_page_opens_on_an_open_market_with_the_trades_and_totals_of_earlier_rounds(
     browser: Browser,
 ) -> None:
@@ -190,6 +191,7 @@ def test_page_opens_on_an_open_market_with_the_trades_and_totals_of_earlier_roun
         expect(page.locator("#trades tbody tr.final")).to_have_count(2)
 
 
+@pytest.mark.release
 def test_page_follows_the_rounds_without_the_order_that_was_being_typed(browser: Browser) -> None:
     own = keypair(1).peer_id
     over = [gb.Market(f"MUG-{number}", closes=gb.HALTED) for number in range(4)]
@@ -276,6 +278,7 @@ def test_page_shows_that_a_market_is_patient(browser: Browser) -> None:
         expect(hours).to_have_text("Halted for good")
 
 
+@pytest.mark.release
 def test_page_shows_funds_and_uses_the_peers_clock_for_trading_hours(
     browser: Browser,
 ) -> None:

@@ -162,6 +162,7 @@ def test_order_that_would_sweep_the_book_needs_confirmation(shop: Shop, page: Pa
     )
 
 
+@pytest.mark.release
 def test_order_more_than_five_percent_beyond_the_best_price_needs_confirmation(
     shop: Shop, page: Page
 ) -> None:
@@ -186,6 +187,7 @@ def trade_at_50(shop: Shop) -> None:
     shop.place(shop.alice, tea("buy", "50", 10))
 
 
+@pytest.mark.release
 def test_price_far_from_the_last_one_needs_confirmation(shop: Shop, page: Page) -> None:
     trade_at_50(shop)
     for side, price, warning in [
@@ -209,6 +211,7 @@ def test_price_far_from_the_last_one_needs_confirmation(shop: Shop, page: Page) 
     assert shop.open_orders() == [(1, 50)]
 
 
+@pytest.mark.release
 def test_huge_quantity_needs_confirmation(shop: Shop, page: Page) -> None:
     place(page, "buy", "1001", "50")
     decline(page, "1 001 is large for the first order of a market")
@@ -224,6 +227,7 @@ def test_huge_quantity_needs_confirmation(shop: Shop, page: Page) -> None:
     assert shop.open_orders() == [(100, 50)]
 
 
+@pytest.mark.release
 def test_order_that_would_match_an_own_one_needs_confirmation(shop: Shop, page: Page) -> None:
     shop.place(shop.bob, tea("sell", "50", 1))
     shop.place(shop.alice, tea("sell", "51", 5))
@@ -233,6 +237,7 @@ def test_order_that_would_match_an_own_one_needs_confirmation(shop: Shop, page: 
     expect(page.locator("#answer")).to_contain_text("filled · average price 50.00")
 
 
+@pytest.mark.release
 def test_letter_in_a_number_is_no_shortcut(shop: Shop, page: Page) -> None:
     answer = page.locator("#answer")
     place(page, "buy", "1", "50")
@@ -260,6 +265,7 @@ def test_letter_in_a_number_is_no_shortcut(shop: Shop, page: Page) -> None:
     expect(page.get_by_label("Quantity")).to_have_value("2")
 
 
+@pytest.mark.release
 def test_point_before_three_digits_needs_confirmation_in_a_german_browser(
     browser: Browser, shop: Shop
 ) -> None:
@@ -281,6 +287,7 @@ def test_point_before_three_digits_needs_confirmation_in_a_german_browser(
 # ---------------------------------------------------------------- open orders
 
 
+@pytest.mark.release
 def test_order_in_another_market_is_listed_amended_and_cancelled(shop: Shop, page: Page) -> None:
     shop.place(shop.bob, jam("sell", "10", 1), jam("sell", "20", 9))
     shop.place(shop.alice, jam("buy", "9", 4))
@@ -307,6 +314,7 @@ def test_order_in_another_market_is_listed_amended_and_cancelled(shop: Shop, pag
     assert shop.open_orders() == []
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("second_click_count", [2, 1], ids=["double click", "two taps"])
 def test_second_click_on_cancel_cancels_no_other_order(
     shop: Shop, page: Page, second_click_count: int
@@ -327,6 +335,7 @@ def test_second_click_on_cancel_cancels_no_other_order(
     assert len(shop.open_orders()) == 3
 
 
+@pytest.mark.release
 def test_seventh_window_can_trade_despite_the_browsers_connection_limit(
     browser: Browser, shop: Shop
 ) -> None:
@@ -336,6 +345,7 @@ def test_seventh_window_can_trade_despite_the_browsers_connection_limit(
             expect(page.locator("#bids")).to_contain_text("7.00")
 
 
+@pytest.mark.release
 def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop) -> None:
     with pages(browser, f"{shop.link}&market=JAM", locale="en-US", **PHONE) as (page,):
         page.locator("[name=quantity]").tap()
@@ -376,6 +386,7 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     assert all(fill["order_id"].startswith("'=") for fill in fills)
 
 
+@pytest.mark.release
 def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
     browser: Browser, shop: Shop
 ) -> None:
@@ -391,6 +402,7 @@ def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
         expect(page.locator("#fills .error")).to_contain_text("fills that are not final yet")
 
 
+@pytest.mark.release
 def test_page_says_that_old_trades_are_gone_and_exports_the_later_fills(
     browser: Browser, shop: Shop
 ) -> None:
@@ -421,6 +433,7 @@ def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser
         expect(page.locator("#position")).to_have_text("−2")
 
 
+@pytest.mark.release
 def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
     shop.roll_back_a_purchase(page)
     with page.expect_websocket(lambda socket: "market=JAM" in socket.url) as stream:
@@ -430,6 +443,7 @@ def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
     expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 100.00")
 
 
+@pytest.mark.release
 def test_reopened_page_announces_a_missed_rollback_but_no_old_final_trade(
     shop: Shop, page: Page
 ) -> None:
@@ -490,6 +504,7 @@ def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, 
     assert losses == {"POST": 0, "PATCH": 0, "DELETE": 0}
 
 
+@pytest.mark.release
 def test_messages_about_a_lost_peer_go_when_it_is_back(browser: Browser, shop: Shop) -> None:
     shop.place(shop.alice, tea("buy", "50", 1))
     with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
