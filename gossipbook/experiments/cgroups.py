@@ -1,7 +1,7 @@
 """The CPU quotas of Linux's control groups, which Python's count of the cores ignores.
 
 A quota can be set at any level of the tree: a container's is at its root, and systemd's
-``CPUQuota`` is at a service.
+CPUQuota is at a service.
 """
 
 from collections.abc import Iterator

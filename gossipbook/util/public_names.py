@@ -10,7 +10,7 @@ import lazy_loader
 
 
 def attach_stub(package: str) -> tuple[Callable[[str], Any], Callable[[], list[str]], list[str]]:
-    """Return the package's ``__getattr__``, ``__dir__`` and ``__all__``.
+    """Return the functions that get and list the package's attributes, and their names.
 
     ``lazy_loader.attach_stub`` opens the stub as a file, which fails in a zip archive. So this
     reads it through the package's loader.
