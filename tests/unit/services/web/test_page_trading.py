@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
+from support.repetition import distinct
 from support.browser import (
     FAILED_REQUEST,
     chromium,
@@ -527,7 +528,15 @@ def test_messages_about_a_lost_peer_go_when_it_is_back(browser: Browser, shop: S
 def test_message_about_a_refused_token_goes_with_the_right_link(
     browser: Browser, shop: Shop
 ) -> None:
+    def mend_reads(route: Route) -> None:
+        """Or the refusal of a periodic read could hide the form before the order is sent."""
+        headers = route.request.headers
+        if route.request.method == "GET" and "authorization" in headers:
+            headers["authorization"] = f"Bearer {shop.link.partition('#token=')[2]}"
+        route.continue_(headers=headers)
+
     with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.route("**/api/**", mend_reads)
         page.goto(f"{shop.link}x")
         place(page, "buy", "1", "50")
         expect(page.locator("#answer")).to_contain_text("refused the token")
@@ -611,7 +620,7 @@ def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, sh
 
 
 @pytest.mark.parametrize(
-    "options", [{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], ids=["wide", "phone"]
+    "options", distinct([{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], in_ci=1), ids=["wide", "phone"]
 )
 def test_page_has_no_serious_accessibility_violations(
     browser: Browser, shop: Shop, options: dict[str, Any]
