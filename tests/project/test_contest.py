@@ -15,6 +15,7 @@ BOTS = "ann", "bob", "cy"
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_bills_equal_the_ledger_after_a_bot_and_the_host_were_killed(tmp_path):
     python = install_wheel(tmp_path)
     assert subprocess.run([python, "-c", "import click"], env=OUTSIDE).returncode, "no extras"

@@ -17,6 +17,7 @@ GUIDE = PAGE.partition("## Four witnesses")[2]
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_five_peers_end_with_one_root_after_the_first_was_killed(tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     setup, *founders, newcomer, pause = re.findall(r"(?m)^    (\w*)\$ (.*)", GUIDE)

@@ -56,6 +56,7 @@ def test_installed_study_has_the_same_results_when_resumed_and_on_dask(python, t
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_installed_traders_are_measured_without_hypothesis(python, tmp_path):
     shutil.copytree(ROOT / "examples/zero_intelligence", tmp_path, dirs_exist_ok=True)
 
@@ -82,6 +83,7 @@ def test_guide_shows_the_settings_of_the_traders_study():
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.trio
 async def test_installed_traders_join_a_market_and_trade_until_it_closes(python, tmp_path):
     program, printed = ROOT / "examples/zero_intelligence/traders.py", {}

@@ -44,12 +44,12 @@ async def until_more_orders(club: Club, count: int) -> None:
     ("loss", "has_witnesses"),
     distinct(
         [
-            ("killed", True),
             ("held", False),
+            ("killed", True),
             ("stopped", False),
             ("blackholed", True),
         ],
-        in_ci=2,
+        in_ci=1,
     ),
 )
 async def test_lost_peer_is_dropped_and_reconnects(

@@ -63,6 +63,7 @@ def club(tmp_path):
         member.kill()
 
 
+@pytest.mark.release
 def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
     start = "start", "--market", "HONEY", "--funds", "10", "6000", "--listen"
     club.run("ann", *start, "127.0.0.1:0").read_invitation()
@@ -125,6 +126,7 @@ def test_market_survives_restarts_a_lost_key_and_lost_stores(club):
         assert not any(secret in file.read_bytes() for secret in secrets), file
 
 
+@pytest.mark.release
 def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows_all_names(club):
     ann = club.running["ann"] = Member("ann", club.directory)
     ann.key.parent.mkdir()
@@ -153,6 +155,7 @@ def test_guest_of_a_pruned_network_starts_from_the_inviters_checkpoint_and_knows
     assert not (club.directory / "dan").exists()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("accident", ["old copy", "lost store"])
 def test_founder_signs_nothing_on_the_word_of_a_member_who_is_out_of_date(club, accident):
     folder, copy = club.directory / "ann", club.directory / "copy"
@@ -242,6 +245,7 @@ def votes_seen_by(member):
     return sum(other.get("votes", False) for other in member.ask("members")["members"])
 
 
+@pytest.mark.release
 def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
     if reason := why_unavailable():
         pytest.skip(reason)
@@ -258,6 +262,7 @@ def test_lan_of_four_trades_without_its_founder_also_after_a_restart(club):
         club.trade("cat", "dan", final_count=2)
 
 
+@pytest.mark.release
 def test_homes_become_witnesses_and_are_told_that_they_depend_on_the_founder(club):
     if reason := why_unavailable():
         pytest.skip(reason)

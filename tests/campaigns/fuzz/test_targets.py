@@ -46,6 +46,7 @@ def test_seed_inputs_are_valid_and_within_the_size_limit(name: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_protocol_invariants_hold_for_repetitive_seed_scripts() -> None:
     for data in openings():
         TARGETS["protocol"].run(data)

@@ -18,6 +18,7 @@ from support.absent_host import (
     trades_at,
     until_final,
 )
+from support.repetition import repeated
 
 import gossipbook as gb
 
@@ -30,10 +31,9 @@ LINKS = (
     gb.Link(latency=(0.01, 0.05), bandwidth=16_000),
     gb.Link(latency=(0.01, 0.05), loss=0.03),
 )
-FURTHER_SEEDS = [pytest.param(seed, marks=pytest.mark.soak) for seed in range(40, 400)]
 
 
-@pytest.mark.parametrize("seed", [*range(40), *FURTHER_SEEDS])
+@pytest.mark.parametrize("seed", repeated(range(400), in_ci=12))
 def test_return_of_the_host_undoes_no_agreed_trade(seed):
     random = Random(seed)
     terms = random.choice([{}, {"closes": at(14)}, {"patient": True, "closes": at(14)}])

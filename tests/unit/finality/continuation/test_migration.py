@@ -43,6 +43,7 @@ def state_of(peer, keys):
     ]
 
 
+@pytest.mark.release
 @settings(max_examples=25, phases=[Phase.generate])
 @given(
     steps=steps,

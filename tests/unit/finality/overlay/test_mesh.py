@@ -129,6 +129,7 @@ def test_witnesses_fetch_proposed_entries_that_only_the_leader_holds():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_orders_become_final_in_a_few_round_trips_at_20_percent_loss():
     cluster = cluster_of(10, witnesses=10, link=gb.Link(loss=0.2), settled_s=8)
     receipts, in_time = [], 0

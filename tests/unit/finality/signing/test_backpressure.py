@@ -126,6 +126,7 @@ def flood(cluster, seconds, batch):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_overload_leaves_a_short_backlog_and_keeps_the_links_busy():
     link, config = gb.Link(bandwidth=10_000), gb.GossipConfig(backlog_bytes=8_000)
     cluster = cluster_of(4, witnesses=4, link=link, config=config, settled_s=4, seed=1)

@@ -92,6 +92,7 @@ def test_setting_of_the_host_turns_it_off():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_each_of_several_witnesses_names_the_member_and_none_throttles_it():
     club = Flood(4, witnesses=2, bot=2, slow=3, checkpoint_every=1 << 20)
     club.flood(10)
@@ -174,6 +175,7 @@ def test_first_request_slows_an_author_without_a_backlog():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_spike_on_a_bystanders_line_slows_a_steady_author_only_until_it_has_climbed_back():
     club = Flood(slow=None, **STAR)
     unthrottled = club.flood(12)

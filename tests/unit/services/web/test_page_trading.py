@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import pytest
-from support.repetition import distinct
 from support.browser import (
     FAILED_REQUEST,
     chromium,
@@ -29,6 +28,7 @@ from support.browser import (
 )
 from support.co_op import tea
 from support.nginx import NGINX, nginx
+from support.repetition import distinct
 from support.trio_peers import keypair, linked_peers, until
 
 import gossipbook as gb
@@ -620,7 +620,9 @@ def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, sh
 
 
 @pytest.mark.parametrize(
-    "options", distinct([{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], in_ci=1), ids=["wide", "phone"]
+    "options",
+    distinct([{"color_scheme": "light"}, {"color_scheme": "dark", **PHONE}], in_ci=1),
+    ids=["wide", "phone"],
 )
 def test_page_has_no_serious_accessibility_violations(
     browser: Browser, shop: Shop, options: dict[str, Any]

@@ -196,6 +196,7 @@ def test_displaced_approvals_are_dropped():
 prefixes = st.tuples(*[st.integers(0, 5)] * 3)
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(
     steps=st.lists(st.tuples(st.integers(0, 2), st.none() | st.integers(0, 9)), max_size=12),
