@@ -21,6 +21,8 @@ from mutants import control, mutations, sample
 from mutants.mutations import Mutant
 from mutants.trials import Candidate, run_trials
 
+IN_CI = "not soak and not release"
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants", description=__doc__)
@@ -81,7 +83,7 @@ def find_killers(rows: list[sample.Row], options) -> dict[str, str | None]:
 
 def run_control(jobs: int, paths: list[str]) -> list[dict]:
     """Run the tests of CI unmutated, except those that are recorded and whose file is unchanged."""
-    options = ["-q", "-p", "mutants.control", "-n", str(jobs), "-m", "not soak", *paths]
+    options = ["-q", "-p", "mutants.control", "-n", str(jobs), "-m", IN_CI, *paths]
     environment = os.environ | {"PYTHONPATH": "tests"}
     if subprocess.call([sys.executable, "-m", "pytest", *options], env=environment):
         raise SystemExit("the control has failed: make the tests pass without a mutant first")

@@ -16,6 +16,8 @@ from pathlib import Path
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
+from support.edits import codes_in
+
 import gossipbook
 
 SOURCE = Path(gossipbook.__file__).parent
@@ -186,13 +188,6 @@ def _functions(parent: ast.Module | ast.ClassDef, prefix: str = ""):
             yield prefix + node.name, node
         elif isinstance(node, ast.ClassDef):
             yield from _functions(node, f"{prefix}{node.name}.")
-
-
-def codes_in(code: CodeType) -> Iterator[CodeType]:
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield constant
-            yield from codes_in(constant)
 
 
 def _parse(file: str) -> ast.Module:

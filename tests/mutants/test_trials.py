@@ -1,8 +1,8 @@
 """The mutation runner credits a kill only to a test that the mutant makes fail."""
 
 import pytest
-from mutants import sample
-from support.programs import run_python
+from mutants import mutations, sample
+from support.programs import ROOT, run_python
 
 TESTS = """
 import gc, os, time
@@ -43,3 +43,18 @@ def test_only_a_repeatable_failure_or_a_spin_kills(tmp_path):
 
 def test_every_reason_belongs_to_a_drawn_mutant():
     assert sample.equivalent_ids() <= {row.mutant.id for row in sample.load()}
+
+
+def test_every_killer_still_exists():
+    """A mutant whose code has been rewritten is gone, and needs no killer."""
+    lost = [
+        f"{row.mutant.id} {row.killer}"
+        for row in sample.load()
+        if row.killer and not is_defined(row.killer) and mutations.exists(row.mutant)
+    ]
+    assert not lost, "name their new killers, with `python -m tests.mutants ID --tests FILE`"
+
+
+def is_defined(test_id):
+    file, *_, function = test_id.partition("[")[0].split("::")
+    return (ROOT / file).exists() and f"def {function}(" in (ROOT / file).read_text("utf-8")

@@ -2,9 +2,9 @@
 
 import pytest
 from campaigns.simulated.schedules import play_and_check
+from support.edits import Edit, plant
 
 import gossipbook as gb
-from gossipbook.finality.consensus.seal_exchange import SealExchange
 from gossipbook.sim.strategies import (
     Begin,
     Crash,
@@ -42,13 +42,12 @@ def test_nobody_is_stranded_if_the_holder_is_present():
 
 
 def test_witness_that_ignores_a_linked_holder_fails(monkeypatch):
-    on_seals = SealExchange.on_seals
-
-    def only_at_the_holder(exchange, link, message):
-        is_holder = exchange._replica.head(exchange._own_id).length
-        return on_seals(exchange, link, message) if is_holder else 0
-
-    monkeypatch.setattr(SealExchange, "on_seals", only_at_the_holder)
+    bug = Edit(
+        "SealExchange.on_seals",
+        "network_id, before = ",
+        "if not self._replica.head(self._own_id).length:\n    return 0\nnetwork_id, before = ",
+    )
+    plant(bug, monkeypatch)
     with pytest.raises(AssertionError, match="which is linked to it"):
         play()
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from hypothesis import Phase, seed
+from support.edits import plant
 from support.library_bugs import CONVERGENCE_BUGS
 from support.plain_market import Terminals, lose_store, with_free_ports
 from support.programs import run_python
@@ -115,11 +116,6 @@ def test_convergence_test_fails_if_peers_do_not_repair_lost_pushes() -> None:
         run_convergence_test(broken, examples=5)
 
 
-@pytest.mark.parametrize("bug", CONVERGENCE_BUGS)
-def test_bug_can_be_planted(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    CONVERGENCE_BUGS[bug](monkeypatch)
-
-
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.power
@@ -127,7 +123,7 @@ def test_bug_can_be_planted(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_convergence_test_finds_bug_with_nine_of_ten_seeds(
     bug: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    CONVERGENCE_BUGS[bug](monkeypatch)
+    plant(CONVERGENCE_BUGS[bug], monkeypatch)
     missed = []
     for draw_seed in range(10):
         try:

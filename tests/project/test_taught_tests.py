@@ -6,7 +6,7 @@ runs them. ``test_readme.py`` rates the README's test and that of convergence.
 
 import ast
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from traceback import extract_tb
 from typing import NamedTuple
@@ -14,32 +14,26 @@ from typing import NamedTuple
 import pytest
 import trio
 from hypothesis import Phase, settings
-from support.library_bugs import CONVERGENCE_BUGS, Edit
+from support.edits import Edit, plant
+from support.library_bugs import CONVERGENCE_BUGS
 from support.programs import ROOT
 from trio.testing import MockClock
-
-import gossipbook as gb
-from gossipbook.book.matching import MatchingEngine
-from gossipbook.market_data import Position
 
 
 class Case(NamedTuple):
     assertion: str
     """A part of the line that must fail."""
     call: str
-    bug: Callable[[pytest.MonkeyPatch], None] | dict[str, str]
+    bug: Edit | dict[str, str]
     """A bug in the library, or replacements in the taught code."""
 
 
-def stub(owner: type, method: str, result: object = None):
-    return lambda monkeypatch: monkeypatch.setattr(owner, method, lambda *_: result)
-
-
-MISSES_A_TRADE = Edit(MatchingEngine._place, "ranks[-1] >= limit", "ranks[-1] > limit")
-RESTS_TOO_MUCH = Edit(MatchingEngine._place, "remaining = quantity", "remaining = quantity + 4")
-IGNORES_CANCELS = Edit(MatchingEngine._cancel, "self._cancel_resting", "")
-IGNORES_FINAL = Edit(gb.Peer.position, "final=final", "final=False")
-WRONG_CASH = Edit(Position.cash.fget, "self.received, self.spent", "self.spent, self.received")
+MISSES_A_TRADE = Edit("MatchingEngine._place", "ranks[-1] >= limit", "ranks[-1] > limit")
+RESTS_TOO_MUCH = Edit("MatchingEngine._place", "remaining = quantity", "remaining = quantity + 4")
+IGNORES_CANCELS = Edit("MatchingEngine._cancel", "self._cancel_resting", "")
+IGNORES_FINAL = Edit("PeerView.position", "final=final", "final=False")
+WRONG_CASH = Edit("Position.cash", "self.received, self.spent", "self.spent, self.received")
+NEVER_PARTITIONS = Edit("MemoryNetwork.partition", ..., "pass")
 OVERBUYS = {'peer.exposure("TEA")["buy"]': 'peer.orders("TEA")'}
 STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
 
@@ -90,7 +84,7 @@ CASES = {
         Case("quantity == 10", "asyncio.run(trade_among_three())", RESTS_TOO_MUCH),
     ],
     "docs/tutorial.md": [
-        Case("== late.order_id", "run(busted_trade)", stub(gb.MemoryNetwork, "partition")),
+        Case("== late.order_id", "run(busted_trade)", NEVER_PARTITIONS),
         Case('== "cancelled"', "run(test_cancel_reaches_other_peer, None)", IGNORES_CANCELS),
     ],
     "examples/classroom_auction.py": [Case("left ==", "run(main)", WRONG_CASH)],
@@ -141,7 +135,7 @@ def test_every_taught_assertion_has_a_planted_bug():
 
 @each_case
 def test_bug_can_be_planted(path, case, monkeypatch):
-    plant(case, code_of(path), monkeypatch)
+    with_bug(case, code_of(path), monkeypatch)
 
 
 @pytest.mark.long
@@ -151,7 +145,7 @@ def test_bug_can_be_planted(path, case, monkeypatch):
 def test_assertion_fails_for_its_bug(path, case, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend((ROOT / path).parent)
-    code = plant(case, code_of(path), monkeypatch)
+    code = with_bug(case, code_of(path), monkeypatch)
     module = ast.parse(code.replace("settings(", "thorough("))
     module.body = [node for node in module.body if not isinstance(node, ast.Expr)]  # trio.run
     names = {"__name__": "taught", "run": run, "thorough": thorough}
@@ -169,10 +163,10 @@ def code_of(path: str) -> str:
     )
 
 
-def plant(case: Case, code: str, monkeypatch: pytest.MonkeyPatch) -> str:
+def with_bug(case: Case, code: str, monkeypatch: pytest.MonkeyPatch) -> str:
     """Plant a case's bug, and return the code to run."""
-    if callable(case.bug):
-        case.bug(monkeypatch)
+    if isinstance(case.bug, Edit):
+        plant(case.bug, monkeypatch)
         return code
     for old, new in case.bug.items():
         assert old in code

@@ -5,7 +5,6 @@ from typing import NamedTuple
 from hypothesis import HealthCheck, Phase, seed, settings
 
 from gossipbook import testing
-from gossipbook.gossip.signing.pens import SimulatedPens
 
 
 class Finding(NamedTuple):
@@ -70,8 +69,3 @@ def timeline_of(error):
 def _note_of(error, title):
     (note,) = [note.strip() for note in error.__notes__ if note.strip().startswith(title)]
     return note.partition("\n")[2]
-
-
-def plant_reusable_pens(monkeypatch):
-    """Let a simulated machine keep a pen that a process has taken."""
-    monkeypatch.setattr(SimulatedPens, "take", lambda pens, name: name in pens._names)

@@ -10,10 +10,8 @@ from campaigns.blackbox.floods import (
     check_case,
 )
 from campaigns.blackbox.history import Violation
+from support.edits import Edit, plant
 from support.repetition import release_except
-
-from gossipbook.finality.signing.backpressure import SealBackpressure
-from gossipbook.finality.signing.fair_share import FloodWatch, Throttle
 
 pytestmark = pytest.mark.long
 
@@ -32,16 +30,16 @@ def test_others_trade_and_the_bot_can_cancel_during_its_flood(name):
     assert counts["cancel_orders in a flood"], counts
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(
-    ("owner", "name", "sabotaged", "rule"),
+    ("bug", "rule"),
     [
-        (Throttle, "is_asked", False, STAYS_FINAL),
-        (SealBackpressure, "_overcoming", lambda *_: set(), CANCELS_AT_ONCE),
-        (FloodWatch, "_report", lambda *_: None, IS_NAMED),
+        (Edit("Throttle.is_asked", ..., "return False"), STAYS_FINAL),
+        (Edit("SealBackpressure._overcoming", ..., "return set()"), CANCELS_AT_ONCE),
+        (Edit("FloodWatch._report", ..., "pass"), IS_NAMED),
     ],
 )
-def test_checks_detect_a_removed_rule(monkeypatch, owner, name, sabotaged, rule):
-    monkeypatch.setattr(owner, name, sabotaged)
+def test_checks_detect_a_removed_rule(monkeypatch, bug, rule):
+    plant(bug, monkeypatch)
     with pytest.raises(Violation, match=rule):
         check_case(CASES["batches"])

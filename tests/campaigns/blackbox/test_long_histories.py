@@ -3,10 +3,8 @@
 import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.run import check_cases, long_cases
+from support.edits import Edit, plant
 from support.repetition import distinct
-
-from gossipbook.replica.deferrals import Deferrals
-from gossipbook.replica.second_digests import SecondDigests
 
 pytestmark = pytest.mark.long
 
@@ -22,20 +20,15 @@ def test_guarantees_hold_after_long_partitions_and_wrong_clocks(witnesses, draws
     assert counts["trades"] and counts["reads before replays"], counts
 
 
+@pytest.mark.release
 def test_own_order_that_waits_for_a_replay_is_found(monkeypatch):
-    monkeypatch.setattr(Deferrals, "prompt_authors", lambda *_: [])
+    plant(Edit("Deferrals.prompt_authors", ..., "return []"), monkeypatch)
     with pytest.raises(Violation, match="reads its own writes"):
         play(witnesses=0, draws=20)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_digest_of_the_wrong_second_is_found(monkeypatch):
-    record = SecondDigests.record
-
-    def skip_silently(self, second, engine, record_from):
-        if second >= record_from:
-            record(self, second, engine, record_from)
-
-    monkeypatch.setattr(SecondDigests, "record", skip_silently)
+    plant(Edit("SecondDigests.record", "else:", "elif False:"), monkeypatch)
     with pytest.raises(Violation, match="reports no divergence"):
         play(witnesses=0, draws=60)

@@ -3,7 +3,6 @@
 from collections import Counter
 
 import pytest
-import trio
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.pauses import (
     IS_CURRENT,
@@ -13,9 +12,8 @@ from campaigns.blackbox.pauses import (
     check_case,
     play_pauses,
 )
+from support.edits import Edit, plant
 from support.repetition import distinct
-
-import gossipbook as gb
 
 pytestmark = pytest.mark.long
 
@@ -47,24 +45,17 @@ def test_link_that_a_long_pause_has_cost_does_not_end_a_wait():
     check_case(Case(NETWORKS["guest"][0], (0.005, 0.05), pauses_s, reads=True, seed=25483))
 
 
-async def never_return(*_, **__):
-    await trio.sleep_forever()
-
-
-async def return_at_once(*_, **__):
-    pass
-
-
+@pytest.mark.release
 @pytest.mark.parametrize(
-    ("call", "sabotaged", "rule"),
+    ("bug", "rule"),
     [
-        ("wait_until_caught_up", never_return, RETURNS),
-        ("wait_until_caught_up", return_at_once, IS_CURRENT),
-        ("wait_until_closed", return_at_once, IS_CURRENT),
+        (Edit("peer.Peer.wait_until_caught_up", ..., "await trio.sleep_forever()"), RETURNS),
+        (Edit("peer.Peer.wait_until_caught_up", ..., "pass"), IS_CURRENT),
+        (Edit("peer.Peer.wait_until_closed", ..., "pass"), IS_CURRENT),
     ],
 )
-def test_checks_detect_a_call_that_hangs_or_is_stale(monkeypatch, call, sabotaged, rule):
-    monkeypatch.setattr(gb.Peer, call, sabotaged)
+def test_checks_detect_a_call_that_hangs_or_is_stale(monkeypatch, bug, rule):
+    plant(bug, monkeypatch)
     with pytest.raises(Violation, match=rule):
         for seed in range(5):  # a stale answer needs a call that runs before the frames are read
             check_case(Case(NETWORKS["guest"][0], seed=seed))

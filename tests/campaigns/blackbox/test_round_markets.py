@@ -6,6 +6,7 @@ import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.round_markets import LOBBY, check_case, guide_loops
 from campaigns.blackbox.run import Case, case_of
+from support.edits import Edit, plant
 from support.programs import ROOT
 from support.repetition import distinct
 
@@ -27,9 +28,9 @@ def test_bills_equal_the_ledger_despite_a_killed_host_and_cut_off_billers(peers,
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_check_finds_a_host_that_lists_a_round_again(monkeypatch):
-    list_market = gb.ListMarket
-    monkeypatch.setattr(gb, "ListMarket", lambda market, **_: list_market(market))
+    plant(Edit("ListMarket.__post_init__", "bool(self.if_absent)", "False"), monkeypatch)
     with pytest.raises((Violation, ExceptionGroup)) as raised:
         check_case(case_of(peers=3, witnesses=1))
     assert "listed once" in repr(raised.value) or "rounds go on" in repr(raised.value)

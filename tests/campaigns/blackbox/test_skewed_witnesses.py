@@ -3,9 +3,9 @@
 import pytest
 from campaigns.blackbox.governance import Governance
 from campaigns.blackbox.run import case_of, check_case, play_skewed_cases
+from support.edits import Edit, plant
 
 import gossipbook as gb
-from gossipbook.finality.overlay.witness_time import WitnessClockSync
 
 pytestmark = pytest.mark.long
 
@@ -16,9 +16,9 @@ def test_witnesses_agree_on_a_time_between_their_clocks():
     assert check_case(TIED)["clock steps at several witnesses"]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_witnesses_that_keep_their_own_estimates_are_found(monkeypatch):
-    monkeypatch.setattr(WitnessClockSync, "_agreed_offset_us", lambda *_: None)
+    plant(Edit("WitnessClockSync._agreed_offset_us", ..., "return None"), monkeypatch)
     with pytest.raises(gb.NotConverged, match="stalled"):
         check_case(TIED)
 

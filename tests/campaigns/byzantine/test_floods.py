@@ -8,10 +8,9 @@ from campaigns.byzantine.drawing import FALSE_REQUEST, SLOW_PONGS, draw_case
 from campaigns.byzantine.floods import CHECKPOINT_EVERY_IN_FLOOD
 from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
-from campaigns.fuzz.sabotage import PROTOCOL
+from support.edits import Edit, plant
+from support.library_bugs import ANYBODY_THROTTLES
 from support.repetition import release_except
-
-from gossipbook.finality.signing import fair_share
 
 FLOODED = World(heavy_author=TRADER, checkpoint_every=CHECKPOINT_EVERY_IN_FLOOD)
 NO_PONGS = Rule("Pong", "withhold", since="change")
@@ -51,17 +50,17 @@ def test_honest_author_keeps_its_rate(name):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_run_fails_if_the_flag_of_a_guest_is_heeded(monkeypatch):
-    sabotage, _ = PROTOCOL["any peer may ask to slow down"]
-    sabotage(monkeypatch)
+    plant(ANYBODY_THROTTLES, monkeypatch)
     with pytest.raises(Violation, match=r"^rate: .* no sole witness has asked"):
         play(with_guests(FALSE_REQUEST)).check()
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_run_fails_without_a_least_rate(monkeypatch):
-    monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", 1)
-    monkeypatch.setattr(fair_share, "MIN_BYTES_PER_S", 1)
+    plant(Edit("fair_share.MIN_BYTES_PER_S", ..., "1"), monkeypatch)
     with pytest.raises(Violation, match=r"^rate: .* bytes"):
         play(with_guests(NO_PONGS)).check()
 

@@ -7,9 +7,9 @@ from campaigns.byzantine.cluster import ByzantineCluster
 from campaigns.byzantine.drawing import draw_case
 from campaigns.byzantine.oracles import Violation
 from campaigns.byzantine.scenario import play
+from support.edits import Edit, plant
 from support.repetition import distinct
 
-from gossipbook.finality.overlay import witness_time
 from gossipbook.sim.network import Network
 
 pytestmark = pytest.mark.long
@@ -34,12 +34,31 @@ def test_false_offers_move_no_time_past_the_honest_clocks(case):
     assert outcome.tally["times checked beside false offers"]
 
 
-@pytest.mark.parametrize(("extreme", "by_s"), [(max, 55), (min, -55)])
-def test_peer_that_takes_the_extreme_offer_is_found(monkeypatch, extreme, by_s):
-    def extreme_offset_us(estimate, *, offers_us, **_):
-        return extreme([estimate.offset_us, *offers_us.values()])
-
-    monkeypatch.setattr(witness_time, "agreed_offset_us", extreme_offset_us)
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("bug", "by_s"),
+    [
+        (
+            Edit(
+                "witness_time.agreed_offset_us",
+                ...,
+                "return max(estimate.offset_us, *offers_us.values())",
+            ),
+            55,
+        ),
+        (
+            Edit(
+                "witness_time.agreed_offset_us",
+                ...,
+                "return min(estimate.offset_us, *offers_us.values())",
+            ),
+            -55,
+        ),
+    ],
+    ids=["latest", "earliest"],
+)
+def test_peer_that_takes_the_extreme_offer_is_found(monkeypatch, bug, by_s):
+    plant(bug, monkeypatch)
     play(Case(1, acts=(Misoffer(by_s=0),))).check()
     with pytest.raises(Violation, match=r"^witnesses' time"):
         play(Case(1, acts=(Misoffer(by_s=by_s),))).check()

@@ -44,11 +44,11 @@ class ExitStatus:
 class ForkServer:
     """A context manager that runs tasks in processes with disk fault injection."""
 
-    def __init__(self, library: Path, *, package: Path | None = None) -> None:
-        """Start the server. With ``package``, it imports gossipbook from that folder."""
-        paths = [str(package or TESTS.parent), str(TESTS)]
+    def __init__(self, library: Path, *, sabotage: str = "") -> None:
+        """Start the server. With the name of a ``sabotage``, all its processes have that bug."""
+        paths = [str(TESTS.parent), str(TESTS)]
         self._process = subprocess.Popen(
-            [sys.executable, str(Path(__file__))],
+            [sys.executable, str(Path(__file__)), sabotage],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -81,7 +81,7 @@ class ForkServer:
 # -------------------------------------------------------------------- server
 
 
-def serve() -> None:
+def serve(sabotage: str) -> None:
     """Run the tasks from standard input until it is closed."""
     import gc
 
@@ -91,6 +91,12 @@ def serve() -> None:
     inherit_tiny_windows()
     for module in PRELOADED:
         import_module(module)
+    if sabotage:
+        from campaigns.crash.sabotage import SABOTAGES
+        from pytest import MonkeyPatch
+        from support.edits import plant
+
+        plant(SABOTAGES[sabotage].bug, MonkeyPatch())
 
     programs = dict.fromkeys(continuation.SCENARIOS, continuation)
     programs |= dict.fromkeys(ledger.SCENARIOS, ledger)
@@ -141,4 +147,4 @@ def _wait(pid: int, kill_after_s: float | None) -> tuple[int, bool]:
 
 
 if __name__ == "__main__":
-    serve()
+    serve(sys.argv[1])

@@ -1,7 +1,7 @@
 """Tests that the crash harness detects violations.
 
-The harness runs on mutated packages that each violate one guarantee. Some checks are not triggered
-by any mutation; those are tested with a journal that contradicts a log.
+The harness runs peers with the bugs of ``sabotage.py``. Some checks are not triggered by any of
+them; those are tested with a journal that contradicts a log.
 """
 
 from collections.abc import Iterator
@@ -16,31 +16,29 @@ from campaigns.crash.sabotage import SABOTAGES, Sabotage
 from campaigns.crash.scripted import ScriptRunner
 from campaigns.crash.trials import Violation
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
-from support.repetition import repeated
+from support.repetition import release_except
 
 from gossipbook.book.payload import encode_payload
 from gossipbook.log.seal import ACCEPT, FINAL, NO_SEAL, SKIP, Seal, SealedLog
 from gossipbook.storage.restoring import new_replica
 
 TRIES = 60
-"""The maximum number of cases per mutation, since not every case exposes the bug."""
+"""The maximum number of cases per bug, since not every case exposes the bug."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "sabotage", repeated([*SABOTAGES], in_ci=1), ids=lambda sabotage: sabotage.name
-)
+@pytest.mark.parametrize("name", release_except(SABOTAGES, "does not wait for the disk"))
 def test_harness_detects_deliberately_injected_durability_bug(
-    library: Path, folder: Path, tmp_path: Path, sabotage: Sabotage
+    library: Path, folder: Path, name: str
 ) -> None:
-    trials = folder / sabotage.name.replace(" ", "-")
+    sabotage, trials = SABOTAGES[name], folder / name.replace(" ", "-")
     trials.mkdir()
-    with ForkServer(library, package=sabotage.make(tmp_path)) as server:
+    with ForkServer(library, sabotage=name) as server:
         runner = ScriptRunner(server, trials)
         found = any(
             sabotage.violation in violation for violation in violations_of(runner, sabotage)
         )
-    assert found, f"a peer that {sabotage.name} was not detected"
+    assert found, f"a peer that {name} was not detected"
 
 
 def violations_of(runner: ScriptRunner, sabotage: Sabotage) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""A sample of the stories, those that once failed, and proof that they guard each rule."""
+"""A sample of the stories, and those that once failed."""
 
 import re
 from itertools import takewhile
@@ -6,81 +6,11 @@ from itertools import takewhile
 import pytest
 from campaigns.folders.campaign import play
 from campaigns.folders.conflicts import ALL_LOST, EXCEPTIONS
-from campaigns.folders.judge import Violation
-from campaigns.folders.sabotage import SABOTAGES
 from campaigns.folders.steps import HAND_OVERS, OF_ANY_MEMBER, Story, draw_story, short_stories
 from support.programs import ROOT
 from support.repetition import repeated
 
 SHORT = short_stories()
-
-GUARDS = {
-    "an untouched folder ignores reports": (
-        "2 guests, seed 3: start cat, copy ann, stop ann, start_copy ann, start ann",
-        "second seal",
-    ),
-    "another copy's seal changes nothing": (
-        (
-            "2 guests, seed 2: start cat, copy ann, stop ann, start_copy ann, stop cat, away bob, "
-            "stop ann, start cat, start ann"
-        ),
-        "second seal",
-    ),
-    "a recovery ignores the recorded seal": (
-        "2 guests, seed 10: away bob, lose_store ann",
-        "second seal",
-    ),
-    "an old store passes for the latest": ("2 guests, seed 27: away bob, old_store ann", "alone"),
-    "a former witness skips the check": (
-        "1 guests, seed 2: demote, copy ann, stop ann, start_copy ann, stop ann, start ann",
-        "second entry",
-    ),
-    "the clock decides whether a new key votes": (
-        "2 guests, seed 148: clock bob, replace",
-        "successor",
-    ),
-    "a confirmation outlasts the admission": (
-        # Cat and Dan are behind NAT, so she regains her admission without a link to him.
-        "3 guests, seed 7: lose_folder bob, lose_folder cat, lose_folder ann, away dan",
-        "second entry",
-    ),
-    "entries skip the recovery wait": (
-        "2 guests, seed 1: stop bob, lose_folder ann, start cat, start ann, start bob",
-        "second entry",
-    ),
-    "votes skip the recovery wait too": (
-        (
-            "1 guests, seed 2: stop bob, join eve, stop eve, lose_folder ann, restore_backup ann, "
-            "start bob, start ann, start eve"
-        ),
-        "second seal",
-    ),
-    "a restored store awaits nobody": (
-        "2 guests, seed 10: away bob, lose_folder ann, start cat, start ann, wait",
-        "second|short bill",
-    ),
-    "a recovering peer refuses unknown keys": (
-        # Eve dials only Ann. Cat would accept her, and pass on what she holds.
-        (
-            "2 guests, seed 3: stop bob, join eve, lose_folder ann, restore_backup ann, start cat, "
-            "start ann"
-        ),
-        "second entry",
-    ),
-    "a recovering witness is current": (
-        "2 guests, seed 10: away bob, lose_store ann, start cat, start ann, wait",
-        "short bill",
-    ),
-}
-"""For each sabotage, a story that finds it, and the violation."""
-
-BEHIND_ROLL_CALL = {
-    "a confirmation outlasts the admission",
-    "a recovery ignores the recorded seal",
-    "a recovering peer refuses unknown keys",
-    "a recovering witness is current",
-}
-"""The roll call alone would save these stories, so they are played without it."""
 
 REGRESSIONS = [
     "3 guests, seed 7: lose_store bob, lose_store cat, lose_store ann, away dan",
@@ -153,18 +83,6 @@ def test_story_loses_no_final_trade_and_the_market_resumes(story):
 @pytest.mark.parametrize("text", REGRESSIONS)
 def test_story_that_once_failed(text):
     assert play(Story.parse(text))["steps"]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("name", repeated([*SABOTAGES], in_ci=2))
-def test_story_passes_and_finds_a_removed_rule(name, monkeypatch):
-    text, violation = GUARDS[name]
-    if name in BEHIND_ROLL_CALL:
-        SABOTAGES["a restored store awaits nobody"](monkeypatch)
-    play(Story.parse(text))
-    SABOTAGES[name](monkeypatch)
-    with pytest.raises(Violation, match=f"^{violation}"):
-        play(Story.parse(text))
 
 
 def test_short_stories_have_every_step_and_can_be_replayed():

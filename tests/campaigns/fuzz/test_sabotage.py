@@ -1,4 +1,4 @@
-"""Mutation tests of the fuzz targets: each disabled rule must make its target fail."""
+"""Each bug of ``sabotage.py`` makes its fuzz target fail."""
 
 import re
 
@@ -6,15 +6,16 @@ import pytest
 from campaigns.fuzz.sabotage import DECODERS, PROTOCOL
 from campaigns.fuzz.seeds import seeds
 from campaigns.fuzz.targets import TARGETS
-from support.repetition import soak_except
+from support.edits import plant
+from support.repetition import release_except
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("mutation", soak_except(PROTOCOL, "signatures are not checked"))
-def test_protocol_target_detects_mutation(mutation: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    sabotage, pattern = PROTOCOL[mutation]
-    sabotage(monkeypatch)
-    others = set()  # a mutation may break further rules, and an earlier seed may show only those
+@pytest.mark.parametrize("name", release_except(PROTOCOL, "signatures are not checked"))
+def test_protocol_target_detects_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    bug, pattern = PROTOCOL[name]
+    plant(bug, monkeypatch)
+    others = set()  # a bug may break further rules, and an earlier seed may show only those
     for script in sorted(seeds("protocol"), key=len):
         if failed := failure("protocol", script):
             if re.search(pattern, str(failed)):
@@ -23,13 +24,13 @@ def test_protocol_target_detects_mutation(mutation: str, monkeypatch: pytest.Mon
     pytest.fail(f"no seed fails with {pattern!r}; other failures: {others}")
 
 
-@pytest.mark.parametrize("mutation", DECODERS)
-def test_decoder_target_detects_mutation(mutation: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    target, data, sabotage, pattern = DECODERS[mutation]
-    assert failure(target, data) is None, "the input must pass without the mutation"
-    sabotage(monkeypatch)
+@pytest.mark.parametrize("name", DECODERS)
+def test_decoder_target_detects_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    target, data, bug, pattern = DECODERS[name]
+    assert failure(target, data) is None, "the input must pass without the bug"
+    plant(bug, monkeypatch)
     detected = failure(target, data)
-    assert detected is not None, "the mutation was not detected"
+    assert detected is not None, "the bug was not detected"
     assert re.search(pattern, f"{type(detected).__name__} {detected}"), detected
 
 

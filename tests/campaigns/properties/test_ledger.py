@@ -4,27 +4,27 @@
 """
 
 from collections import Counter
-from collections.abc import Callable
-from typing import Any
-from unittest.mock import ANY
 
 import pytest
 from campaigns.simulated.ledger import play_ledger_scenario
+from oracles.exemptions import LATE_ACTIVATION
 from oracles.judge import judge
+from support.edits import Edit, plant
 from support.geneses import with_witness_terms
 from support.late_activation import RollingUpgrade
+from support.library_bugs import (
+    PRUNES_UNWRITTEN_BLOCKS,
+    UNCONVERTED_ORDERS,
+    UNCOUNTED_MISSED_FILLS,
+    UNVERIFIED_BLOCKS,
+)
+from support.repetition import release_except
 from support.scenario import limit
 
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
-from gossipbook.book.payload import BUY, Placement, in_units
-from gossipbook.finality.consensus.engine import ConsensusEngine
-from gossipbook.finality.replica.history.unwritten_blocks import UnwrittenBlocks
-from gossipbook.finality.replica.revisions.market_table import MarketTable
-from gossipbook.finality.sync.pruning import Pruning
-from gossipbook.log.seal import Seal, UpgradeSeal
-from gossipbook.replica.trade_sums import TradeTotals
-from gossipbook.sim.adversaries import Adversary
+from gossipbook.book.payload import BUY, Placement
+from gossipbook.sim.adversaries import Adversary, FalseUpgrades
 
 
 @pytest.mark.long
@@ -84,102 +84,87 @@ def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
     judge(cluster)
 
 
-# ==================================================================== mutation tests
-
-MIGHT_PROPOSE, PRUNE, RESOLVE = (
-    ConsensusEngine.might_propose,
-    Pruning.prune,
-    MarketTable._resolve,
-)
-
-
-def accept_second_upgrade(consensus: ConsensusEngine, seal: Seal) -> bool:
-    if isinstance(seal, UpgradeSeal) and consensus._replica.is_upgraded:
-        return (seal.totals_since, seal.totals_digest) == consensus._activation._totals_digest()
-    return MIGHT_PROPOSE(consensus, seal)
-
-
-def skip_unknown_revisions(table: MarketTable, decoded: Any) -> Any:
-    return RESOLVE(
-        table, tuple(command for command in decoded if command[0] < len(table.genesis.revisions))
-    )
-
-
-def only_add_markets(totals: TradeTotals, old: Any, new: Any) -> TradeTotals:
-    return totals.plus([{}] * len(new))
-
-
-def do_nothing(*_: object) -> None:
-    pass
-
-
-SABOTAGE: dict[str, tuple[str, Callable[..., Any], int]] = {
+SABOTAGES = {
     "commands are not converted": (
-        "replica.listed_markets.in_finer_units",
-        lambda command, market, *_: command._replace(market=market),
+        Edit("payload.in_finer_units", "isinstance(instruction, Cancellation)", "True"),
         2,
     ),
     "oversized commands are capped": (
-        "replica.listed_markets.in_finer_units",
-        in_units,
+        Edit(
+            "payload.in_finer_units",
+            "instruction.price * ticks, instruction.quantity * lots",
+            "min(instruction.price * ticks, MAX_INTEGER),"
+            " min(instruction.quantity * lots, MAX_INTEGER)",
+        ),
         10,
     ),
-    "resting orders are not converted": (
-        "finality.replica.revisions.revising.converted",
-        lambda part, *_: part,
+    "resting orders are not converted": (UNCONVERTED_ORDERS, 0),
+    "positions are not converted": (
+        Edit("TradeTotals.revised", ..., "return self.plus([{}] * len(new))"),
         0,
     ),
-    "positions are not converted": ("replica.trade_sums.TradeTotals.revised", only_add_markets, 0),
     "an unknown revision voids only its command": (
-        "replica.listed_markets.ListedMarkets._resolve",
-        skip_unknown_revisions,
+        Edit(
+            "ListedMarkets._resolve",
+            "return ()",
+            "decoded = tuple(pair for pair in decoded if pair[0] < len(self._indexes))",
+        ),
         8,
     ),
-    "a block's hash is not checked": ("finality.sync.block_exchange.block_id", lambda _: ANY, 8),
-    "the upgrade seal's digest is not checked": (
-        "finality.consensus.activation.Activation.accepts",
-        lambda activation, *_: not activation._replica.is_upgraded,
-        13,
-    ),
+    "a block's hash is not checked": (UNVERIFIED_BLOCKS, 8),
     "a second upgrade seal is accepted": (
-        "finality.consensus.engine.ConsensusEngine.might_propose",
-        accept_second_upgrade,
+        Edit(
+            "ConsensusEngine.might_propose",
+            "if not self._activation.accepts(",
+            "if self._replica.is_upgraded:\n"
+            "    totals = seal.totals_since, seal.totals_digest\n"
+            "    return totals == self._activation._totals_digest()\n"
+            "if not self._activation.accepts(",
+        ),
         8,
     ),
-    "dropped approvals are not repeated": (
-        "finality.approvals.legacy_approvals.LegacyApprovals.to_sign",
-        lambda _: [],
-        4,
-    ),
-    "there is no backfill": ("finality.sync.backfill.Backfill.after_step", do_nothing, 2),
-    "missed orders get no fills": (
-        "finality.replica.history.missed_orders.MissedOrders._add_fill",
-        do_nothing,
-        8,
-    ),
+    "dropped approvals are not repeated": (Edit("LegacyApprovals.to_sign", ..., "return []"), 4),
+    "there is no backfill": (Edit("Backfill.after_step", ..., "pass"), 2),
+    "missed orders get no fills": (UNCOUNTED_MISSED_FILLS, 8),
 }
-"""For each injected bug: the patch target, its replacement, and a seed that detects the bug. If a
-protocol change makes that seed miss it, the following seeds are tried.
+"""Each bug with a seed that detects it. If a change of the protocol makes that seed miss it, the
+following seeds are tried.
 """
 
 
 @pytest.mark.long
-@pytest.mark.soak
-@pytest.mark.parametrize("rule", SABOTAGE)
-def test_schedules_detect_each_injected_bug(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    target, replacement, first = SABOTAGE[rule]
-    monkeypatch.setattr(f"gossipbook.{target}", replacement)
+@pytest.mark.parametrize("name", release_except(SABOTAGES, "resting orders are not converted"))
+def test_schedules_detect_each_injected_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    bug, first = SABOTAGES[name]
+    plant(bug, monkeypatch)
     with pytest.raises((AssertionError, gb.NotConverged)):
         for seed in range(first, first + 100):
             play_ledger_scenario(seed)
 
 
-def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:
-    def prune_at_once(pruning: Pruning) -> None:
-        with monkeypatch.context() as patch:
-            patch.setattr(UnwrittenBlocks, "until", lambda *_: [])
-            PRUNE(pruning)
+def upgrade_under_a_lying_leader() -> None:
+    cluster = RollingUpgrade(gb.Genesis("upgrades", [gb.Market("ONE")]), peers=4, witnesses=4)
+    cluster.begin_outdated()
+    leader_id = cluster.peers[0].running.finality.consensus.voting.leader(0)
+    [leader] = [peer for peer in cluster.peers if peer.peer_id == leader_id]
+    FalseUpgrades(cluster, leader.index, interval_s=0.05).begin()
+    for peer in cluster.correct_peers:
+        cluster.upgrade(peer.index)
+    cluster.run_for(2)
+    cluster.correct_peers[0].place([limit("sell", 1), limit("buy", 1)])
+    judge(cluster, LATE_ACTIVATION)
 
-    monkeypatch.setattr(Pruning, "prune", prune_at_once)
+
+@pytest.mark.long
+@pytest.mark.release
+def test_unchecked_digest_of_an_upgrade_seal_stops_finality(monkeypatch) -> None:
+    upgrade_under_a_lying_leader()
+    plant(Edit("Activation.accepts", ..., "return not self._replica.is_upgraded"), monkeypatch)
+    with pytest.raises(gb.NotConverged, match="not final"):
+        upgrade_under_a_lying_leader()
+
+
+def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:
+    plant(PRUNES_UNWRITTEN_BLOCKS, monkeypatch)
     with pytest.raises(gb.HistoryForgotten, match="lacks trades"):
         test_history_is_not_pruned_while_the_ledger_cannot_be_written()

@@ -5,8 +5,7 @@ from unittest.mock import patch
 import pytest
 from campaigns.stops import cases, world
 from campaigns.stops.campaign import Violation, play_sweep
-
-from gossipbook.peer.folder import founding
+from support.edits import Edit, plant
 
 pytestmark = [
     pytest.mark.long,
@@ -44,7 +43,12 @@ def test_stop_at_any_step_is_safe(name):
 
 
 def test_sweep_finds_and_replays_a_file_that_is_written_in_place(monkeypatch):
-    monkeypatch.setattr(founding, "write_file", lambda path, text, **_: path.write_text(text))
+    bug = Edit(
+        "founding._create_files",
+        "write_file(folder.network, genesis._file_text(), replace=True)",
+        "folder.network.write_text(genesis._file_text())",
+    )
+    plant(bug, monkeypatch)
     with pytest.raises(Violation, match=r"after open market.network\): refused starts") as caught:
         play_sweep(0, only="host:first")
     _, story, *_ = str(caught.value).split("'")

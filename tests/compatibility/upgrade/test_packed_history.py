@@ -8,11 +8,11 @@ from collections import Counter
 
 import pytest
 from compatibility.previous import PREVIOUS_RELEASE
-from compatibility.upgrade.packed import faults
 from compatibility.upgrade.packed.against_model import DiffersFromModel
 from compatibility.upgrade.packed.against_release import DiffersFromRelease
 from compatibility.upgrade.packed.play import play
 from compatibility.upgrade.packed.stories import draw_story
+from support.edits import Edit, plant
 from support.repetition import release_except
 
 pytestmark = pytest.mark.long
@@ -37,13 +37,33 @@ INCIDENTS = (
 )
 INTERLEAVINGS = "arrivals during a replay", "checks during a replay"
 
-SEED_BY_FAULT = {
-    faults.packing_confuses_filled_and_cancelled: 4,
-    faults.swap_drops_what_came_too_late: 3,
-    faults.swap_reports_no_undone_events: 4,
-    faults.reads_skip_the_oldest_segment_of_an_author: 4,
+SABOTAGES = {
+    # Only a later cancel of a packed order shows this, by the reason for its rejection.
+    "packing confuses filled and cancelled": (
+        Edit(
+            "segment.pack_segment",
+            "fates=fates",
+            "fates=bytes({0: 1, 1: 0}.get(fate, fate) for fate in fates)",
+        ),
+        4,
+    ),
+    "a swap drops what came too late": (Edit("BacklogReader.rest", ..., "return Backlog(1)"), 3),
+    "a swap reports no undone events": (
+        Edit("Replay.swap", "return update,", "return update and update.__replace__(undone=()),"),
+        4,
+    ),
+    "reads skip the oldest segment of an author": (
+        Edit(
+            "PackedReads._traded_in",
+            ...,
+            "return [visit.segment for visit in self.segments.visits_of(author)"
+            " if visit.has_traded][:-1]",
+        ),
+        4,
+    ),
 }
-each_fault = pytest.mark.parametrize("plant", SEED_BY_FAULT)
+"""Bugs in packed history that raise no error, each with the seed of a story that shows it."""
+each_fault = pytest.mark.parametrize("name", SABOTAGES)
 
 
 def missing(counts: Counter[str], *labels: str) -> list[str]:
@@ -71,15 +91,17 @@ def test_further_stories_have_the_same_results(first, old):
 
 @pytest.mark.release
 @each_fault
-def test_comparison_with_the_release_catches_a_planted_fault(plant, old, monkeypatch):
-    plant(monkeypatch)
+def test_comparison_with_the_release_catches_a_planted_fault(name, old, monkeypatch):
+    bug, seed = SABOTAGES[name]
+    plant(bug, monkeypatch)
     with pytest.raises(DiffersFromRelease):
-        play(draw_story(SEED_BY_FAULT[plant]), release=old, with_model=False)
+        play(draw_story(seed), release=old, with_model=False)
 
 
 @pytest.mark.release
 @each_fault
-def test_comparison_with_the_model_catches_a_planted_fault(plant, monkeypatch):
-    plant(monkeypatch)
+def test_comparison_with_the_model_catches_a_planted_fault(name, monkeypatch):
+    bug, seed = SABOTAGES[name]
+    plant(bug, monkeypatch)
     with pytest.raises(DiffersFromModel):
-        play(draw_story(SEED_BY_FAULT[plant]), release=None)
+        play(draw_story(seed), release=None)

@@ -1,7 +1,9 @@
 """An accident loses no order, and the drawn ones find a pen that can be taken twice."""
 
 import pytest
-from support.planted_bugs import find_bug, plant_reusable_pens
+from support.edits import plant
+from support.library_bugs import REUSABLE_PENS
+from support.planted_bugs import find_bug
 
 import gossipbook as gb
 from gossipbook import testing
@@ -46,14 +48,14 @@ def test_orders_from_before_and_after_an_accident_both_rest(play, stop):
 
 @each_player
 def test_run_fails_if_an_accident_loses_an_order(play, monkeypatch):
-    plant_reusable_pens(monkeypatch)
+    plant(REUSABLE_PENS, monkeypatch)
     with pytest.raises(AssertionError, match=r"an order is lost: peer \d has stored entry 0 of"):
         play(schedule_with(Leave(0, "lost")))
 
 
 @each_player
 def test_power_failure_leaves_no_pen(play, monkeypatch):
-    plant_reusable_pens(monkeypatch)
+    plant(REUSABLE_PENS, monkeypatch)
     assert play(schedule_with(Crash(0, "lost"))) == [[1, 2]] * 3
 
 
@@ -70,11 +72,11 @@ def test_accident_needs_its_peers_and_no_partition():
     ("play", "schedules"),
     [
         (prices_in_simulator, fault_schedules(GENESIS)),
-        (prices_at_real_peers, testing.schedules(GENESIS)),
+        pytest.param(prices_at_real_peers, testing.schedules(GENESIS), marks=pytest.mark.release),
     ],
     ids=["simulator", "real peers"],
 )
 def test_default_schedules_find_pen_that_can_be_taken_twice(play, schedules, monkeypatch):
-    plant_reusable_pens(monkeypatch)
+    plant(REUSABLE_PENS, monkeypatch)
     found = find_bug(play, schedules, AssertionError)
     assert found and "an order is lost" in str(found.error)
