@@ -207,6 +207,7 @@ def test_decoder_invariants_hold_for_arbitrary_input(name: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 @settings(max_examples=EXAMPLES // 2)
 @given(st.one_of(mutated("protocol"), st.binary(min_size=2, max_size=120)))
 def test_protocol_invariants_hold_for_arbitrary_scripts(data: bytes) -> None:

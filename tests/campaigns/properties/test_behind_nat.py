@@ -93,6 +93,7 @@ def test_byzantine_witness_behind_nat_or_as_relay_preserves_safety_and_liveness(
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_adversaries_and_corruption_behind_nat_preserve_invariants():
     counts = play_behind_nat(play_rough, rough_schedules, count=16)
     assert counts["relayed"] >= 5 and counts["Adversary"] + counts["Equivocate"], counts

@@ -255,6 +255,7 @@ def test_invariant_failure_is_not_masked_by_teardown_errors() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_bot_peer_never_crashes_and_gets_only_the_bots_orders() -> None:
     class WithBot(RecordingMachine):
         bot_peers = (1,)
@@ -421,6 +422,7 @@ def test_machine_applies_an_assigned_link_before_its_next_step() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_machine_plays_on_a_cluster_that_initialize_assigns() -> None:
     traded_sizes = set()
 

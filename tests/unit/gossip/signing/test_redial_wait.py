@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 import trio
 from support.protocol_driver import key
+from support.repetition import distinct
 from support.shop import ANN, BOB, ORDER, VISITOR, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
 
@@ -50,7 +51,7 @@ async def test_wait_ends_although_the_only_visitor_has_left():
         assert 42 < await seconds_to_submit(ann) < 44
 
 
-@pytest.mark.parametrize("has_waited_before", [False, True])
+@pytest.mark.parametrize("has_waited_before", distinct([False, True], in_ci=1))
 @virtual_time
 async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_before, caplog):
     shop, store = Shop(**WITNESSED), gb.MemoryStore()

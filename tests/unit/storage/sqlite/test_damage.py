@@ -28,7 +28,7 @@ from pathlib import Path
 
 import pytest
 from reference.authors import GENESIS, TestAuthor, at
-from support.repetition import repeated
+from support.repetition import soak_except
 from support.store_files import (
     CONSENSUS_WRITE,
     OWNER,
@@ -390,7 +390,8 @@ def test_previously_undetected_corruption_is_handled(number: int, tmp_path: Path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
+@pytest.mark.release
+@pytest.mark.parametrize("shard", soak_except(range(SHARDS), 0))
 def test_random_corruption_is_refused_reported_or_harmless(shard: int, tmp_path: Path) -> None:
     outcomes: Counter[str] = Counter()
     for number in range(shard * TRIALS_PER_SHARD, (shard + 1) * TRIALS_PER_SHARD):
