@@ -186,7 +186,10 @@ def test_rival_contests_all_trades_of_some_schedules_and_none_of_the_others():
 @pytest.mark.long
 def test_some_schedules_open_with_a_full_disk_at_all_peers():
     full = {Begin(testing.DiskFull(index)) for index in range(4)}
-    assert any(full <= set(schedule.steps[:5]) for schedule in drawn(100, orders=False))
+    # One in twelve does, but Hypothesis draws in runs of similar examples, so 100 may miss it.
+    search = settings(SEARCH, max_examples=1_000, phases=[Phase.generate])
+    schedules = testing.schedules(GENESIS, orders=False)
+    assert find(schedules, lambda schedule: full <= set(schedule.steps[:5]), settings=search)
 
 
 @pytest.mark.long
