@@ -2,6 +2,7 @@
 
 import pytest
 from campaigns.simulated.lost_quorums import FAR, Story, play
+from support.repetition import release_except
 
 STORIES = {
     "two witnesses": Story(),
@@ -17,6 +18,8 @@ STORIES = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", STORIES)
+@pytest.mark.parametrize(
+    "name", release_except(STORIES, "two witnesses", "the other one needs state sync")
+)
 def test_witnesses_fetch_the_final_seals_before_they_vote(name):
     play(STORIES[name])

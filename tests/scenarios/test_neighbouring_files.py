@@ -92,7 +92,7 @@ WRITERS = {
     "write",
     [
         *(pytest.param(write, id=name) for name, write in WRITERS.items()),
-        pytest.param(write_page, id="page", marks=pytest.mark.long),
+        pytest.param(write_page, id="page", marks=[pytest.mark.long, pytest.mark.release]),
     ],
 )
 def test_writing_leaves_similar_names_alone_and_no_draft(write, tmp_path, monkeypatch):

@@ -160,6 +160,7 @@ def read_everything(peer):
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("examples", repeated([3, 25], in_ci=1))
 def test_invariant_does_not_change_the_run(examples):
     @settings(max_examples=examples)

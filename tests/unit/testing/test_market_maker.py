@@ -97,12 +97,14 @@ def count_with_fills(draw_seed, examples):
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("bug", BUGS)
 def test_planted_bug_is_found(bug):
     assert str(find_bug(partial(play, bug), SCHEDULES, MakerBug).error) == bug
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_correct_maker_trades_and_passes():
     assert count_with_fills(0, 10) >= 9
 

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import trio
 from support.planted_bugs import find_bug, rate, timeline_of
-from support.repetition import soak_except
+from support.repetition import distinct, soak_except
 
 import gossipbook as gb
 from gossipbook import testing
@@ -111,7 +111,7 @@ def schedules(**options):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.parametrize("bug", distinct([*BUGS], in_ci=2))
 def test_bug_is_found_and_its_schedule_passes_the_correct_twin(bug):
     found = find_bug(partial(play, bug), schedules(faults=BUGS[bug].split()), GrocerBug)
     with pytest.raises(GrocerBug):

@@ -26,7 +26,7 @@ from operator import or_
 from typing import Any, NamedTuple
 
 import pytest
-from support.repetition import repeated
+from support.repetition import distinct
 
 from gossipbook.finality.consensus.voting import VotingState
 from gossipbook.finality.continuation.last_word import LastWord, latest_final
@@ -538,7 +538,7 @@ MUTANTS: dict[str, tuple[Callable[[pytest.MonkeyPatch], None], Network, str]] = 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", repeated([*MUTANTS], in_ci=3))
+@pytest.mark.parametrize("name", distinct([*MUTANTS], in_ci=3))
 def test_model_checker_detects_each_broken_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     break_rule, network, expected = MUTANTS[name]
     break_rule(monkeypatch)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from support.repetition import distinct, repeated
+from support.repetition import distinct
 
 MODEL = Path(__file__).with_name("seals.pml")
 VIOLATIONS = {"highest_vote[w]<=sealed[w]": "amnesia", "final<=last_seal": "lost seal"}
@@ -53,7 +53,7 @@ def test_no_interleaving_repeats_a_lost_vote_or_loses_a_seal(name: str, tmp_path
     assert found.state_count > 1_000_000
 
 
-@pytest.mark.parametrize("name", repeated([*UNSAFE], in_ci=3))
+@pytest.mark.parametrize("name", distinct([*UNSAFE], in_ci=1))
 def test_model_checker_detects_each_seeded_bug(name: str, tmp_path: Path) -> None:
     options, expected = UNSAFE[name]
     assert search(options, tmp_path).violation == expected
