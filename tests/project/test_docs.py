@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from support.programs import run_python
+from support.repetition import release_except
 
 import gossipbook as gb
 
@@ -24,6 +25,8 @@ PAGES = sorted(
     if "_build" not in page.relative_to(DOCS).parts
 )
 PAGES_WITH_CODE = [page for page in PAGES if "```python\n" in (DOCS / page).read_text()]
+SLOW_PAGES = "guides/protocols.md", "guides/testing_finality.md"
+PAGES_RUN_IN_CI = [page for page in PAGES_WITH_CODE if page not in SLOW_PAGES]
 SCRIPTS = ["guides/protocols.md"]
 """The pages whose code runs as a script. A study's processes would import a module again."""
 PAGES_OUTSIDE_DOCS = [
@@ -42,7 +45,7 @@ NOTHING_COLLECTED = 5
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("page", PAGES_WITH_CODE)
+@pytest.mark.parametrize("page", release_except(PAGES_WITH_CODE, *PAGES_RUN_IN_CI))
 def test_page_code_runs_and_prints_documented_output(page: str, tmp_path: Path) -> None:
     file = tmp_path / f"test_{Path(page).stem}.py"
     file.write_text(code_of(page))

@@ -13,6 +13,7 @@ def test_witnesses_that_overlap_every_quorum_can_continue_the_network() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_state_is_preserved_across_listings_and_a_continuation() -> None:
     tally: Counter[str] = Counter()
     maker_cannot_sign_at_first = 987_894_261_825, 17_279_838_478

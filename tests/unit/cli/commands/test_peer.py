@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 import trio
 from click.testing import CliRunner, Result
+from support.repetition import distinct
 from support.several_logs import TEA, bid
 from support.trio_peers import keypair
 from support.virtual_time import real_time, virtual_time
@@ -333,11 +334,14 @@ main()
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "options", "is_new", "status"),
-    [
-        (signal.SIGINT, [], False, 130),
-        (signal.SIGTERM, ["--serve"], False, 0),
-        (signal.SIGTERM, ["--serve"], True, 0),
-    ],
+    distinct(
+        [
+            (signal.SIGINT, [], False, 130),
+            (signal.SIGTERM, ["--serve"], False, 0),
+            (signal.SIGTERM, ["--serve"], True, 0),
+        ],
+        in_ci=1,
+    ),
 )
 def test_signal_ends_the_load_of_an_existing_store(
     tmp_path: Path, number: int, options: list[str], is_new: bool, status: int

@@ -148,6 +148,7 @@ def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_greeting_follows_the_present_role_and_not_the_command(tmp_path, monkeypatch):
     def output_of(*words):
         done = run_python("-m", "gossipbook", *words, cwd=tmp_path)
