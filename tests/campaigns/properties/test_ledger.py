@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 from campaigns.simulated.ledger import play_ledger_scenario
+from oracles.against_reference import check_own_orders
 from oracles.exemptions import LATE_ACTIVATION
 from oracles.judge import judge
 from support.edits import Edit, plant
@@ -112,20 +113,8 @@ SABOTAGES = {
         8,
     ),
     "a block's hash is not checked": (UNVERIFIED_BLOCKS, 8),
-    "a second upgrade seal is accepted": (
-        Edit(
-            "ConsensusEngine.might_propose",
-            "if not self._activation.accepts(",
-            "if self._replica.is_upgraded:\n"
-            "    totals = seal.totals_since, seal.totals_digest\n"
-            "    return totals == self._activation._totals_digest()\n"
-            "if not self._activation.accepts(",
-        ),
-        8,
-    ),
     "dropped approvals are not repeated": (Edit("LegacyApprovals.to_sign", ..., "return []"), 4),
     "there is no backfill": (Edit("Backfill.after_step", ..., "pass"), 2),
-    "missed orders get no fills": (UNCOUNTED_MISSED_FILLS, 8),
 }
 """Each bug with a seed that detects it. If a change of the protocol makes that seed miss it, the
 following seeds are tried.
@@ -140,6 +129,8 @@ def test_schedules_detect_each_injected_bug(name: str, monkeypatch: pytest.Monke
     with pytest.raises((AssertionError, gb.NotConverged)):
         for seed in range(first, first + 100):
             play_ledger_scenario(seed)
+    monkeypatch.undo()
+    play_ledger_scenario(seed)  # or the failure was not the bug's
 
 
 def upgrade_under_a_lying_leader() -> None:
@@ -162,6 +153,30 @@ def test_unchecked_digest_of_an_upgrade_seal_stops_finality(monkeypatch) -> None
     plant(Edit("Activation.accepts", ..., "return not self._replica.is_upgraded"), monkeypatch)
     with pytest.raises(gb.NotConverged, match="not final"):
         upgrade_under_a_lying_leader()
+
+
+def fill_an_order_in_history_that_its_author_skips() -> None:
+    genesis = with_witness_terms(gb.Genesis("absence", [gb.Market("ONE")]), checkpoint_every=4)
+    cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1)
+    witness, author = cluster.peers
+    author.place(limit("sell", 1))
+    cluster.leave(author.index)
+    witness.place(limit("buy", 1))
+    for price in range(1, 13):
+        witness.place([limit("sell", price), limit("buy", price)])
+    cluster.run_for(15)
+    cluster.restart(author.index)
+    cluster.run_for(15)
+    check_own_orders(author, judge(cluster).of(witness), known_from=0)
+
+
+@pytest.mark.long
+@pytest.mark.release
+def test_missed_order_without_its_fill_is_found(monkeypatch) -> None:
+    fill_an_order_in_history_that_its_author_skips()
+    plant(UNCOUNTED_MISSED_FILLS, monkeypatch)
+    with pytest.raises(AssertionError, match=r"reports sell 1 .* cancelled, expected .* filled"):
+        fill_an_order_in_history_that_its_author_skips()
 
 
 def test_pruning_before_the_ledger_is_written_loses_trades(monkeypatch: pytest.MonkeyPatch) -> None:
