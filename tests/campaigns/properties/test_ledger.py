@@ -34,6 +34,7 @@ def test_ledger_and_positions_agree_with_a_replay_of_the_logs() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_patient_markets_agree_with_a_replay_of_the_logs() -> None:
     tallies = map(play_ledger_scenario, range(2, 60, 3))
     assert any(tally["patient trades"] and tally["patient halts"] for tally in tallies)

@@ -73,9 +73,7 @@ def test_finality_resumes_quickly_after_a_two_minute_partition(seed: int, kind: 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "kind", release_except(OFFLINE_FAULTS + ONLINE_FAULTS, "crash", "full disk")
-)
+@pytest.mark.parametrize("kind", release_except(OFFLINE_FAULTS + ONLINE_FAULTS, "crash"))
 def test_finality_resumes_quickly_after_long_stalls(kind: str) -> None:
     """``STALLS=100`` runs 100 stalls of each kind. The median and worst times are printed."""
     took_s = sorted(
