@@ -23,7 +23,7 @@ import pytest
 import trio
 from support.notebook import run_cell
 from support.programs import run_python
-from support.repetition import repeated
+from support.repetition import release_except, repeated
 from support.virtual_time import virtual_time
 from trio.testing import MockClock
 
@@ -176,7 +176,7 @@ def test_every_example_is_tested_and_listed_in_the_readme() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", OUTPUTS)
+@pytest.mark.parametrize("name", release_except(OUTPUTS, *{*OUTPUTS} - {"club_season.py"}))
 def test_example_prints_expected_output(name: str, tmp_path: Path) -> None:
     program = ROOT / "examples" / name
     # Unbuffered, a line and its newline are two writes, and another process may write in between.

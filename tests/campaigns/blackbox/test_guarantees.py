@@ -69,6 +69,7 @@ def test_guarantees_hold_when_faults_strike_an_idle_network():
     assert counts["idle links"] and counts["trades"], counts
 
 
+@pytest.mark.long
 def test_guarantees_hold_when_a_crash_ends_a_rest():
     crash = Begin(Crash(0)), RunFor(1_000), End(0)
     case = case_of(RunFor(10_000), *crash, peers=4, rests=True, trading_begins_s=10.5)
@@ -77,6 +78,7 @@ def test_guarantees_hold_when_a_crash_ends_a_rest():
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_guarantees_hold_when_a_host_and_her_guests_sleep():
     drawn = cases(("sleep", "crash"), has_guests=True)
     counts = check_cases(drawn, draws=5, draw_seed=1, shrinks=False)

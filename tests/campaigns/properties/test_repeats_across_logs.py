@@ -19,7 +19,7 @@ from gossipbook.storage.restoring import new_replica
 BATCH = 6
 
 
-@pytest.mark.parametrize("first_seed", repeated(range(0, 8 * BATCH, BATCH)))
+@pytest.mark.parametrize("first_seed", repeated(range(0, 8 * BATCH, BATCH), in_ci=3))
 def test_replicas_agree_with_the_reference(first_seed):
     counts = sum(map(play_history, range(first_seed, first_seed + BATCH)), Counter())
     assert all(counts[name] for name in ("repeats", "forks", "packings", "swaps", "cached starts"))

@@ -156,6 +156,7 @@ STAR_OF_A_GUEST = ((0, 1), (1, 2), (1, 3))
 steps = st.lists(st.tuples(st.sampled_from(EVENTS), st.integers(0, 6), OFFSETS_S), max_size=3)
 
 
+@pytest.mark.release
 @settings(max_examples=12)
 @given(networks(), steps, st.integers(0, 999))
 @example(Network((20, 0, 0, 0), STAR_OF_A_GUEST), [("outage", 0, 0), ("set her clock", 0, 0)], 0)

@@ -20,6 +20,7 @@ def links(cluster: gb.sim.Cluster) -> set[tuple[int, int]]:
     }
 
 
+@pytest.mark.long
 def test_links_return_after_faults_and_no_others_appear() -> None:
     cluster = gb.sim.Cluster(GENESIS, peers=5, topology=RING)
     used: set[tuple[int, ...]] = set()

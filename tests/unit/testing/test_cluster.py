@@ -54,6 +54,7 @@ async def test_clean_up_after_a_crash_or_a_failed_block_raises_nothing():
             raise KeyError
 
 
+@pytest.mark.long
 async def test_end_of_the_block_waits_a_bounded_time_for_a_clean_up():
     async def program(peer):
         with trio.CancelScope(shield=True):

@@ -56,12 +56,12 @@ async def resume_all(directory, *invitation):
     return keys
 
 
-def every_way(*, stride, kill_marks=()):
+def every_way(*, stride):
     """Parametrize a test by interruption. CI cancels only after every ``stride`` steps."""
     return pytest.mark.parametrize(
         "interrupt",
         [
-            pytest.param(kill_everywhere, id="kill", marks=kill_marks),
+            pytest.param(kill_everywhere, id="kill"),
             pytest.param(partial(cancel_everywhere, stride=stride), id="cancel"),
             pytest.param(
                 partial(cancel_everywhere, stride=1), id="each step", marks=pytest.mark.soak
@@ -77,8 +77,9 @@ async def test_interrupted_start_is_resumed_without_a_recovery(tmp_path, interru
     assert len(await resume_all(tmp_path)) > 10
 
 
+@pytest.mark.release
 @pytest.mark.trio
-@every_way(stride=6, kill_marks=pytest.mark.release)
+@every_way(stride=6)
 async def test_interrupted_join_is_resumed_with_one_key_and_one_use(tmp_path, interrupt):
     async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0") as ann:
         invitation = ann.invite(uses=1_000)
