@@ -6,6 +6,7 @@ import pytest
 from campaigns.stops import cases, world
 from campaigns.stops.campaign import Violation, play_sweep
 from support.edits import Edit, plant
+from support.repetition import release_except
 
 pytestmark = [
     pytest.mark.long,
@@ -13,7 +14,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning"),
 ]
 
-IN_CI = (
+SAMPLE = (
     "open:first:path:nobody",
     "open:first:keypair:nobody",
     "open:join:path:all",
@@ -35,9 +36,16 @@ IN_CI = (
     "autopilot:lost:folder:cat",
 )
 """The campaign ``stops`` plays all cases."""
+IN_CI = (
+    "open:first:path:nobody",
+    "open:lost:path:nobody",
+    "open:restored:path:cat",
+    "sole:lost:path:cat",
+    "guest:join:folder:all",
+)
 
 
-@pytest.mark.parametrize("name", IN_CI)
+@pytest.mark.parametrize("name", release_except(SAMPLE, *IN_CI))
 def test_stop_at_any_step_is_safe(name):
     assert play_sweep(0, only=name)["stops"] > 0
 
