@@ -51,7 +51,7 @@ class Code(NamedTuple):
     digest: str
     archive: bytes
     shared_digest: str = ""
-    """The digest without the user's files. Runs for which it is equal share their bytecode."""
+    """The digest of the `SHARED` packages. Runs for which it is equal share their bytecode."""
 
 
 def archive_codes(scenario: Scenario, against: Iterable[str], *, results: Path) -> list[Code]:

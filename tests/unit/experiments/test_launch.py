@@ -35,11 +35,11 @@ def temporary_folder(tmp_path_factory):
 @pytest.fixture
 def measure(temporary_folder, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(temporary_folder))
-    settings = scenario.defaults("simulated") | {"peers": 1, "play": "ideas:play"}
-    request = json.dumps({"world": "simulated", "settings": settings, "seed": 1, "path": []})
 
-    def measure(ideas=IDEAS):
-        code = archive_code(None, {"ideas.py": ideas})
+    def measure(ideas=IDEAS, module="ideas"):
+        settings = scenario.defaults("simulated") | {"peers": 1, "play": f"{module}:play"}
+        request = json.dumps({"world": "simulated", "settings": settings, "seed": 1, "path": []})
+        code = archive_code(None, {f"{module.replace('.', '/')}.py": ideas})
         return launch.measure(code.archive, code.shared_digest, request, lambda: False)
 
     return measure
@@ -60,6 +60,11 @@ def test_code_is_restored_after_the_temporary_folder_was_cleaned(measure, tempor
 def test_edit_of_a_users_file_takes_effect_with_the_same_copy_of_the_library(measure):
     file = measure()["measures"]["file"]
     assert measure(IDEAS.replace(b'"file"', b'"edited"'))["measures"] == {"edited": file}
+
+
+@pytest.mark.long
+def test_users_module_may_be_in_a_package_named_bench(measure):
+    assert measure(b"def play(*_): return {'found': 1}", "bench.mine")["measures"] == {"found": 1}
 
 
 @pytest.mark.long
