@@ -189,7 +189,7 @@ def test_public_names_of_simulator_modules_in_the_reference_have_docstrings(name
 def test_site_builds_without_warnings(tmp_path: Path) -> None:
     for needed in ("sphinx", "myst_parser", "furo"):
         if importlib.util.find_spec(needed) is None:
-            pytest.skip(f"{needed} is not installed; the extra docs brings it")
+            pytest.skip(f"{needed} is not installed; `make docs` installs it")
     site, trees = tmp_path / "html", tmp_path / "trees"
     options = ["-W", "--keep-going", "-q", "-d", trees]
     done = run_python("-m", "sphinx", *options, DOCS, site, cwd=tmp_path)

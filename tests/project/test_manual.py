@@ -45,8 +45,6 @@ OTHER_CODE |= {"systemctl", "taskkill", "timedatectl", "touch", "ulimit"}
 OTHER_CODE |= {"GET", "no", "peer"}  # HTTP, and the output `no links` and `peer N: `
 """The first words of inline phrases that are not our commands. Any other phrase must parse."""
 
-OTHER_OPTIONS = {"--collect-all", "--prefer-binary"}
-
 FRAGMENT_NAMES = (
     "import asyncio, trio, gossipbook as gb; from gossipbook import aio, testing; "
     "peer: {peer}; update: gb.Update; cluster: testing.LiveCluster"
@@ -200,7 +198,7 @@ def parse(line: str) -> None:
             is_variable = "=" in target
             assert is_variable or f"\n{target}:" in (ROOT / "Makefile").read_text()
     elif line.startswith("--"):
-        assert line.split()[0] in all_options() | OTHER_OPTIONS
+        assert line.split()[0] in all_options()
 
 
 def parse_in(group: click.Group, words: list[str]) -> None:
