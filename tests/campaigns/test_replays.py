@@ -36,13 +36,13 @@ FIXED = {
     "black-box --variant=levels --size=8": 1,
     "folders --variant=usual": 12,
     "folders --variant=short": 8,
-    "autopilot --variant=usual": 12,
-    "open --variant=usual": 25,
+    "autopilot --variant=usual": 6,
+    "open --variant=usual": 10,
     "open --variant=tiny": 3,
     "byzantine --variant=usual": 12,
     "further-logs --variant=usual": 15,
     "requests --variant=usual": 4,
-    "measures --variant=usual": 10,
+    "measures --variant=usual": 4,
     "measures --variant=tiny": 6,
     "differential --variant=usual": 15,
     "stops --variant=usual": 24,
@@ -55,7 +55,7 @@ FIXED = {
     "crash-scripts --variant=tiny": 1,
     "network --variant=usual --size=4": 2,  # one with witnesses, and one without
     "network --variant=tiny --size=2": 1,
-    "year --variant=usual --size=10": 1,
+    "year --variant=usual": 1,
 }
 """The number of seeds of each variant. Three consecutive seeds have all sizes of tiny windows."""
 

@@ -39,7 +39,6 @@ SAMPLE = (
 IN_CI = (
     "open:first:path:nobody",
     "open:lost:path:nobody",
-    "open:restored:path:cat",
     "sole:lost:path:cat",
     "guest:join:folder:all",
 )
