@@ -41,7 +41,7 @@ INDENTED = re.compile(r"(?<=\n\n)(?:    .*\n+)+")
 PROMPT = re.compile(r"[A-Z-]*> ")
 
 OTHER_CODE = {"async", "await", "chmod", "journalctl", "kill", "mkdir", "pgrep", "pytest", "ss"}
-OTHER_CODE |= {"systemctl", "taskkill", "timedatectl", "touch", "ulimit"}
+OTHER_CODE |= {"pyinstaller", "systemctl", "taskkill", "timedatectl", "touch", "ulimit"}
 OTHER_CODE |= {"GET", "no", "peer"}  # HTTP, and the output `no links` and `peer N: `
 """The first words of inline phrases that are not our commands. Any other phrase must parse."""
 
