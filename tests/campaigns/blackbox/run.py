@@ -7,7 +7,6 @@ every kind of fault should occur in these schedules.
 
 import re
 from collections import Counter
-from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -477,22 +476,6 @@ def check_cases(
 
     check()
     return counts
-
-
-def search(faults: tuple[str, ...], is_wanted: Callable[[Exception], bool]) -> None:
-    """Check cases with these fault kinds, and raise the first error that ``is_wanted`` accepts."""
-
-    @seed(0)
-    @settings(SETTINGS, max_examples=400, phases=[Phase.generate])
-    @given(case=cases(faults).filter(lambda case: case.schedule.faults))
-    def check(case: Case) -> None:
-        try:
-            check_case(case)
-        except Exception as error:
-            if is_wanted(error):
-                raise
-
-    check()
 
 
 def check_case(case: Case) -> Counter[str]:
