@@ -1,19 +1,23 @@
 """With a rule about sleep, clocks or the sole witness removed, an incident finds the hole."""
 
 import pytest
-from campaigns.byzantine.acts import Lag, Mistime, Usurp
+from campaigns.byzantine.acts import Lag, Mistime
 from campaigns.byzantine.case import HOST, Case, Rule, World
+from campaigns.byzantine.cluster import ByzantineCluster
+from campaigns.byzantine.incidents import NEIGHBOUR
 from campaigns.byzantine.scenario import play
 from support.edits import Edit, plant
 from support.library_bugs import UNLINKED_PEER_TRUSTS_JUMP
 from support.repetition import release_except
 
+import gossipbook as gb
+
 pytestmark = pytest.mark.long
 
 
-def with_guests(incident, *, rules=(), acts=(), seed=1, **world):
+def with_guests(incident, *, rules=(), acts=(), **world):
     world = World(liar="member", has_guests=True, incidents=(incident,), **world)
-    return Case(seed, world, rules, acts)
+    return Case(1, world, rules, acts)
 
 
 DENIED_SLEEP = with_guests("vigil", sleep_s=90, acts=(Mistime(by_s=-55, denies_sleep=True),))
@@ -85,14 +89,6 @@ SABOTAGES = {
         with_guests("old_copy"),
         "advice",
     ),
-    "guest does not wait": (
-        [
-            Edit("HeadCheck._awaits_members", ..., "return False"),
-            Edit("HeadCheck._is_dialling", "looks_unused or ", ""),
-        ],
-        with_guests("power_cut", acts=(Usurp(),), seed=2485, clock_step_s=0.3),
-        "fork",
-    ),
 }
 """Each bug with a case that finds it, and the violation."""
 
@@ -104,3 +100,18 @@ def test_incident_passes_and_finds_removed_rule(monkeypatch, name):
     plant(bug, monkeypatch)
     with pytest.raises(Exception, match=f"^{violation}"):
         play(case).check()
+
+
+@pytest.mark.release
+def test_power_cut_finds_a_guest_that_signs_unchecked(monkeypatch):
+    """The links decide the race: the guest has caught up long before its order can return."""
+
+    def link(_cluster, sender, receiver):
+        latency_s = 0.3 if NEIGHBOUR in (sender, receiver) else 0.002
+        return gb.Link(latency=(latency_s, latency_s))
+
+    monkeypatch.setattr(ByzantineCluster, "_link", link)
+    play(with_guests("power_cut")).check()
+    plant(Edit("HeadCheck.permits_signing", ..., "return True"), monkeypatch)
+    with pytest.raises(Exception, match=r"^fork"):
+        play(with_guests("power_cut")).check()

@@ -2,6 +2,7 @@
 
 import pytest
 from reference.authors import TestAuthor
+from support.edits import Edit, plant
 from support.lies import ORDER, Club, trade_at
 from support.protocol_driver import Peer, outputs_of, ping
 
@@ -353,7 +354,19 @@ def test_guest_with_a_lost_store_waits_for_the_member_that_holds_its_order(can_b
     club.seconds_until(lambda: club.peers[guest].peer_id in log_of_guest, at_most=2)
     club.run_for(3.1)  # the grace period restarts with the recovered entry
     head = club.peers[host].replica.head(club.peers[guest].peer_id)
-    assert (head.length, head.forked_at) == (2, None)
+    assert head.forked_at is None, "the guest has forked its log"
+    assert head.length == 2
+
+
+@pytest.mark.long
+def test_guest_that_does_not_wait_for_the_member_forks_its_log(monkeypatch):
+    bug = [
+        Edit("HeadCheck._awaits_members", ..., "return False"),
+        Edit("HeadCheck._is_dialling", "looks_unused or ", ""),
+    ]
+    plant(bug, monkeypatch)
+    with pytest.raises(AssertionError, match="the guest has forked its log"):
+        test_guest_with_a_lost_store_waits_for_the_member_that_holds_its_order(True, seed=0)
 
 
 def test_submit_that_waits_for_the_clock_does_not_blame_an_earlier_write():
