@@ -66,6 +66,7 @@ REGRESSIONS = [
         "1 guests, seed 368146664298: stop bob, join eve, stop eve, lose_folder ann, "
         "restore_backup ann, start bob, start ann, wait, chown ann, start eve"
     ),
+    "1 guests, seed 1: copy bob, start_copy bob, replace, stop bob, stop bob, start_copy bob",
 ]
 
 

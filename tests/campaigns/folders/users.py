@@ -171,8 +171,7 @@ class Users:
         elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")
         elif "start once with alone=True" in said and is_stuck and not others:
-            await market.close(machine)
-            await market.open(machine, alone=True)
+            await self._start_latest_copy(machine)
         elif "the only member left restarts" in now and is_stuck and not others:
             await self._restart(machine, "no other member is left")
         elif "continue the network without" in now and is_stuck and self._awaits_lost_seal(process):
@@ -244,13 +243,32 @@ class Users:
         market.judge.recorded[machine].clear()
         await market.open(machine, accept_loss=True)
 
+    async def _start_latest_copy(self, machine):
+        """Start alone, which the advice allows only for the latest copy, or else run that copy."""
+        market = self._market
+        key = market.key_of(machine.member)
+
+        def progress(copy):
+            replica = copy.history()
+            return (replica.sealed.number, replica.head(key).length) if replica else (0, 0)
+
+        if any(progress(copy) > progress(machine) for copy in self._other_copies(machine)):
+            await self._give_up(machine)
+        else:
+            await market.close(machine)
+            await market.open(machine, alone=True)
+
+    def _other_copies(self, machine):
+        """Return the member's other machines that have run, and are not given up."""
+        market, excluded = self._market, {machine, *self._given_up}
+        copies = [market.originals[machine.member], market.copies.get(machine.member)]
+        return [copy for copy in copies if copy and copy.process and copy not in excluded]
+
     async def _give_up(self, machine):
         """Run the member's other copy instead, or else recover this one from the members."""
-        market, member = self._market, machine.member
+        market = self._market
         self._given_up.add(machine)
-        copies = [market.originals[member], market.copies.get(member)]
-        others = [copy for copy in copies if copy and copy.process and copy not in self._given_up]
-        if others:
+        if others := self._other_copies(machine):
             await market.close(machine)
             await market.open(others[0])
         else:
