@@ -6,9 +6,13 @@ counts only until activation. No operator would be notified of either.
 For example, Ann and Bob approve a new market under 0.3, and everybody upgrades. When Cat approves
 it too, three of four witnesses have agreed, but only one approval counts.
 
-So a witness's log is read once, when its store is opened. ``renewals.py`` signs each approval that
-is found there again whenever it does not count, until it counts after activation. That also keeps
-it in the retained log, where a restart finds it.
+So a witness's log is read when its store is opened. ``renewals.py`` signs each approval that is
+found there again whenever it does not count, until it counts after activation. That also keeps it
+in the retained log, where a restart finds it.
+
+A store without seals looks like that of a new network, but may have missed seals of level 0. So its
+approvals are at risk too, and its witness may sign more. The log is therefore read once more if the
+first seal turns out to be of level 0.
 """
 
 from gossipbook.finality.approvals.own_approvals import OwnApprovals
@@ -32,6 +36,7 @@ class LegacyApprovals:
         self._approvals = approvals
         self._opened_length = replica.head(approvals.witness).length
         self._markets = _listings_at_risk(replica, approvals) if approvals.is_witness else []
+        self._has_seen_level_0 = replica.awaits_activation
 
     def end(self) -> None:
         """Forget the approvals, because the witness has lost its seat."""
@@ -39,6 +44,10 @@ class LegacyApprovals:
 
     def to_sign(self) -> list[bytes]:
         """Return the approvals that neither count, nor are signed again yet."""
+        if self._replica.awaits_activation and not self._has_seen_level_0:
+            self._has_seen_level_0 = True
+            found = _listings_at_risk(self._replica, self._approvals)
+            self._markets = [*dict.fromkeys(self._markets + found)][-MAX_PENDING:]
         if not self._markets:
             return []
         pending = self._approvals.pending_markets()
@@ -72,6 +81,6 @@ def _listings_at_risk(replica: SealedReplica, approvals: OwnApprovals) -> list[M
             case LegacyListing(approved) | SignedListing(approved):
                 markets = [market for market in markets if market != approved]
                 is_dropped = isinstance(payload, LegacyListing) or entry.seq < dropped_length
-                if is_dropped or replica.awaits_activation:
+                if is_dropped or not replica.is_upgraded:
                     markets.append(approved)
     return markets[-MAX_PENDING:]

@@ -86,6 +86,59 @@ def test_new_market_ignores_an_unsealed_order_from_a_removed_author() -> None:
     judge(cluster)
 
 
+def approve_before_any_seal() -> RollingUpgrade:
+    """The last witness approves a market. Its store has no seal, so it looks like that of a new
+    network, whose first seal drops no approval. But the others will make seals of level 0.
+    """
+    genesis = with_witness_terms(gb.Genesis("young", [gb.Market("ONE")]), checkpoint_every=4)
+    cluster = RollingUpgrade(genesis, peers=4, witnesses=4)
+    cluster.begin_outdated()
+    cluster.run_for(1)
+    cluster.partition({0, 3})
+    cluster.approve(3, gb.ListMarket(gb.Market("NEW")))
+    cluster.run_for(0.5)
+    assert cluster.peers[3].finality.seal == 0
+    return cluster
+
+
+def pass_checkpoints(cluster: RollingUpgrade, count: int) -> None:
+    cluster.heal()
+    for _ in range(count):
+        cluster.peers[0].place([limit("sell", 1), limit("buy", 1)] * 2)
+    cluster.run_for(1)
+
+
+def check_approval_counts_after_activation(cluster: RollingUpgrade) -> None:
+    cluster.run_for(15)
+    trader, *_, approver = cluster.peers
+    assert trader.replica.is_upgraded
+    assert list(trader.listings) == [(gb.Market("NEW"), (approver.peer_id,), 2)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("checkpoint_count", [1, 4], ids=["replay", "state sync"])
+def test_approval_is_repeated_by_a_witness_that_missed_every_seal_of_level_0(
+    checkpoint_count: int,
+) -> None:
+    cluster = approve_before_any_seal()
+    cluster.leave(3)
+    pass_checkpoints(cluster, checkpoint_count)
+    assert not cluster.peers[0].listings
+    for index in range(4):
+        cluster.upgrade(index)
+    cluster.restart(3)
+    check_approval_counts_after_activation(cluster)
+
+
+@pytest.mark.long
+def test_approval_is_repeated_by_a_running_witness_whose_first_seal_is_of_level_0() -> None:
+    cluster = approve_before_any_seal()
+    pass_checkpoints(cluster, 4)
+    for index in range(4):
+        cluster.upgrade(index)
+    check_approval_counts_after_activation(cluster)
+
+
 SABOTAGES = {
     "commands are not converted": (
         Edit("payload.in_finer_units", "isinstance(instruction, Cancellation)", "True"),
