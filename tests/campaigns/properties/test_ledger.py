@@ -25,6 +25,8 @@ from support.scenario import limit
 import gossipbook as gb
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, Placement
+from gossipbook.finality.consensus.activation import NO_TOTALS
+from gossipbook.log.seal import LEVEL, UpgradeSeal
 from gossipbook.sim.adversaries import Adversary, FalseUpgrades
 
 
@@ -207,6 +209,35 @@ def test_unchecked_digest_of_an_upgrade_seal_stops_finality(monkeypatch) -> None
     plant(Edit("Activation.accepts", ..., "return not self._replica.is_upgraded"), monkeypatch)
     with pytest.raises(gb.NotConverged, match="not final"):
         upgrade_under_a_lying_leader()
+
+
+def upgrade_again() -> None:
+    """One witness turns each of its proposals into an upgrade seal that has no other flaw."""
+    genesis = gb.Genesis("upgrades", [gb.Market("ONE")])
+    cluster = gb.sim.Cluster(genesis, peers=4, witnesses=4)
+    trader, *_, liar = cluster.peers
+    trader.place(limit())
+    proposals = []
+
+    def upgraded(seal, _view):
+        proposals.append(UpgradeSeal.of(seal, cluster.genesis.network_id, *NO_TOTALS, LEVEL))
+        return proposals[-1]
+
+    liar.running.finality.activation.upgraded = upgraded
+    liar.running.finality.activation.accepts = lambda *_: True
+    for _ in range(4):  # the witnesses lead in turn
+        trader.place(limit())
+    assert proposals
+    upgrades = [seal.number for seal, _ in trader.final_seals if isinstance(seal, UpgradeSeal)]
+    assert upgrades == [1], "a second upgrade seal is final"
+
+
+@pytest.mark.long
+def test_accepted_second_upgrade_seal_is_found(monkeypatch) -> None:
+    upgrade_again()
+    plant(Edit("Activation.accepts", "is_current or ", ""), monkeypatch)
+    with pytest.raises(AssertionError, match="a second upgrade seal is final"):
+        upgrade_again()
 
 
 def fill_an_order_in_history_that_its_author_skips() -> None:
