@@ -6,7 +6,9 @@ import stat
 from pathlib import Path
 
 import pytest
+from support.acls import AUDITOR_READS, DEFAULT, acl_of, let_auditor_read
 
+import gossipbook as gb
 from gossipbook.util import disk
 from gossipbook.util.disk import remove_drafts, sync_descriptor, sync_folder, write_file, writing
 
@@ -203,3 +205,48 @@ def test_removal_of_drafts_spares_those_of_a_file_whose_long_name_begins_alike(t
         remove_drafts(second)
         draft.write(b"whole")
     assert first.read_bytes() == b"whole"
+
+
+def test_replaced_file_keeps_its_acl(path):
+    path.touch(0o600)
+    let_auditor_read(path)
+    write_file(path, "new", replace=True)
+    assert (acl_of(path), mode_of(path)) == (AUDITOR_READS, 0o640)
+
+
+def test_replaced_file_does_not_gain_the_default_acl_of_its_folder(path):
+    path.touch()
+    path.chmod(0o640)
+    let_auditor_read(path.parent, DEFAULT)
+    write_file(path, "new", replace=True)
+    assert (acl_of(path), mode_of(path)) == (None, 0o640)
+
+
+def test_mask_of_an_acl_that_cannot_be_copied_does_not_go_to_the_group(path, monkeypatch):
+    path.touch(0o600)
+    let_auditor_read(path)
+    monkeypatch.setattr(os, "setxattr", failing(errno.ENOSPC))
+    write_file(path, "new", replace=True)
+    assert mode_of(path) == 0o600
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to any group")
+@pytest.mark.parametrize(("old", "expected"), [(0o640, 0o600), (0o664, 0o644)])
+def test_rights_of_a_group_do_not_go_to_another(path, old, expected, monkeypatch):
+    path.touch()
+    path.chmod(old)
+    os.chown(path, -1, 5678)
+    monkeypatch.setattr(os, "fchown", failing(errno.EPERM))
+    write_file(path, "new", replace=True)
+    assert mode_of(path) == expected
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("name", ["ann.key", "link"])
+def test_key_file_is_never_replaced_however_it_was_saved(tmp_path, encoding, name):
+    gb.Keypair.generate().save(key := tmp_path / "ann.key")
+    key.write_text(f"\r\n{key.read_text()}", encoding)
+    (tmp_path / "link").symlink_to(key)
+    with pytest.raises(OSError, match="A key file is never overwritten"):
+        write_file(tmp_path / name, "new", replace=True)
+    gb.Keypair.load(key)

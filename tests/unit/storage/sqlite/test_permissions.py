@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 from reference.authors import GENESIS
+from support.acls import AUDITOR_READS, acl_of, let_auditor_read
 from support.store_files import OWNER, FilledStore, filled, opened, tamper, written_by
 from support.store_ledgers import block, flip_bit
 
@@ -50,6 +51,23 @@ def test_repair_keeps_the_mode_and_hides_the_corrupt_copy(path, mode):
     found = modes(path)
     assert found.pop("") == mode
     assert ".damaged-1" in found and set(found.values()) == {0o600}
+
+
+def test_repair_keeps_the_acl(path):
+    filled(path)
+    tamper(path, "UPDATE entries SET hlc = hlc + 1 WHERE seq = 1")
+    let_auditor_read(path)
+    assert opened(path).damage
+    assert acl_of(path) == AUDITOR_READS
+
+
+def test_write_ahead_log_gets_the_acl_of_its_store(path):
+    """With the mode alone, the store's group could read the log, and the auditor could not."""
+    filled(path)
+    let_auditor_read(path)
+    with closing(LogFile(path, GENESIS, OWNER)) as file:
+        file.load()
+        assert acl_of(f"{path}-wal") == AUDITOR_READS
 
 
 @either_mode
