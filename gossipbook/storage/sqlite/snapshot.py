@@ -1,7 +1,7 @@
 """Snapshots: consistent reads of an SQLite file that block no writer and need no right to write.
 
 A file that is complete by itself is read in place. A file with a write-ahead log or a journal is
-copied first, because SQLite would write to it in order to recover it.
+copied first, because its peer may be running, and SQLite would write to it in order to recover it.
 
 The copy is consistent even while a peer writes::
 
@@ -17,7 +17,6 @@ and the peer postpones those updates. The lock is only a hint: no result depends
 """
 
 import errno
-import os
 import shutil
 import sys
 from collections.abc import Iterator
@@ -27,7 +26,7 @@ from tempfile import TemporaryDirectory
 
 from gossipbook.errors import StoreError
 from gossipbook.storage.environment import NO_ROOM, SIZE_LIMIT, condition_of, explain
-from gossipbook.storage.sqlite.files import has_content, remove, require_own_log
+from gossipbook.storage.sqlite.files import remove, require_own_log
 
 WAL_HEADER_BYTES = 32
 
@@ -39,22 +38,28 @@ often.
 _RECOVERY_SUFFIXES = ("-wal", "-journal")
 
 
-def needs_recovery(path: Path) -> bool:
-    """Return whether a write-ahead log or a journal may hold part of the database."""
-    return any(has_content(Path(f"{path}{suffix}")) for suffix in _RECOVERY_SUFFIXES)
+class FileChanged(Exception):
+    """A file has changed while it was read in place, as when its peer has just started."""
+
+
+def needs_copy(path: Path) -> bool:
+    """Return whether a database cannot be read in place. A log or a journal may hold part of it,
+    and an empty log belongs to a running peer, which may write at any time.
+    """
+    return any(Path(f"{path}{suffix}").exists() for suffix in _RECOVERY_SUFFIXES)
 
 
 @contextmanager
 def unchanged(path: Path) -> Iterator[None]:
     """Guard a block that reads a file in place. If the file has changed meanwhile, whatever the
-    block found is void, and StoreError is raised.
+    block found is void, and FileChanged is raised.
     """
     before = _version(path)
     try:
         yield
     finally:
         if _version(path) != before:
-            raise _busy(f"{path} changed while it was read; try again")
+            raise FileChanged(path)
 
 
 @contextmanager
@@ -94,10 +99,10 @@ def copy_database(path: Path, copy: Path) -> None:
                     shutil.copyfile(f"{path}{suffix}", f"{copy}{suffix}")
             if _generation(path) == before:
                 return
-    raise _busy(
+    raise StoreError(
         f"{path} changes faster than it can be copied; try again when its peer is less busy, or "
         "stop the peer"
-    )
+    ) from BlockingIOError(errno.EWOULDBLOCK, "busy")  # marks the failure as temporary
 
 
 def is_being_copied(path: Path) -> bool:
@@ -138,12 +143,6 @@ def _generation(path: Path) -> tuple[int | bytes, ...]:
 def _version(path: Path) -> tuple[int, ...]:
     status = path.stat()
     return status.st_ino, status.st_size, status.st_mtime_ns
-
-
-def _busy(message: str) -> StoreError:
-    error = StoreError(message)
-    error.__cause__ = OSError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK))
-    return error
 
 
 def _temporary_folder(fallback: Path) -> TemporaryDirectory[str]:

@@ -7,8 +7,10 @@ import pytest
 from support.store_files import FilledStore, contents_of, filled, opened, written_by
 
 import gossipbook as gb
+from gossipbook.peer.offline.stored_peer import read_store
 from gossipbook.storage.environment import is_transient
 from gossipbook.storage.sqlite import snapshot
+from gossipbook.storage.sqlite.database import LogFile
 
 ENTRIES = written_by(1, 60)
 
@@ -71,6 +73,33 @@ def test_busy_peer_fails_the_copy_only_if_it_always_reuses_its_log(
 
 def test_read_in_place_is_void_if_the_file_changes(tmp_path):
     filled(path := tmp_path / "peer.db")
-    with pytest.raises(gb.StoreError, match="changed while") as refusal, snapshot.unchanged(path):
+    with pytest.raises(snapshot.FileChanged), snapshot.unchanged(path):
         os.utime(path, (1, 1))
-    assert is_transient(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("starts_first", "lengths"), [(True, [2]), (False, [2, 3])], ids=["before", "during"]
+)
+def test_read_succeeds_whenever_the_peer_starts(tmp_path, monkeypatch, starts_first, lengths):
+    """A peer that has started is read once, in a copy. A later one voids the read in place."""
+    store = FilledStore(tmp_path / "peer.db")
+    store.commit(ENTRIES[:2])
+    store.close()
+    running = FilledStore(store.path) if starts_first else None
+    read, found = LogFile.read, []
+
+    def read_and_write(file, **options):
+        loaded = read(file, **options)
+        found.append(len(loaded.entries))
+        if len(found) == 1:
+            with monkeypatch.context() as patch:
+                patch.setattr(LogFile, "read", read)
+                peer = running or FilledStore(store.path)
+            peer.commit(ENTRIES[2:3])
+            peer.close()
+        return loaded
+
+    os.utime(store.path, (1, 1))  # so that a write shows, however coarse the file system's clock
+    monkeypatch.setattr(LogFile, "read", read_and_write)
+    assert len(read_store(store.path, packs=True).loaded.entries) == lengths[-1]
+    assert found == lengths
