@@ -41,7 +41,7 @@ def test_entries_votes_and_catching_up_wait_one_time_although_all_members_are_li
 
 
 @virtual_time
-async def test_exposure_warns_once_a_member_has_answered(caplog):
+async def test_exposure_is_unknown_until_the_recovery_has_ended():
     genesis = gb.Genesis("club", [gb.Market(ORDER.market)])
     async with testing.open_cluster(genesis, 2, witnesses=1) as cluster:
         await cluster.peers[HOST].place(gb.LimitOrder(ORDER.market, "buy", price=1, quantity=3))
@@ -49,9 +49,10 @@ async def test_exposure_warns_once_a_member_has_answered(caplog):
         await cluster.crash(HOST)
         await cluster.restart(HOST, "lost")
         await trio.sleep(10)
-        for _ in range(2):
-            assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
-    assert caplog.text.count("may be too low") == 1
+        with pytest.raises(gb.PositionUnknown, match="wait_until_caught_up"):
+            cluster.peers[HOST].exposure(ORDER.market)
+        await cluster.peers[HOST].wait_until_caught_up()
+        assert cluster.peers[HOST].exposure(ORDER.market) == {"buy": 3, "sell": 0}
 
 
 @virtual_time
