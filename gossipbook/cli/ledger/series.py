@@ -58,7 +58,7 @@ class Series:
         network = self._source.state.networks[0]
         if self._is_continued and any(map(self._is_lost, self._snapshots.keys() - ends.keys())):
             network = saved.network  # so that the other markets' losses are still detected
-        return Cursors(network, member, {**saved.next, **ends}, last)
+        return Cursors(network, member, saved.net, {**saved.next, **ends}, last)
 
     def _is_lost(self, symbol: str) -> bool:
         """Return whether a continuation has lost the trade before a market's cursor."""

@@ -91,8 +91,9 @@ class Members(ExitStack):
             time.sleep(0.05)
 
     def positions(self, name: str) -> dict[str, int]:
-        """Return the net quantities by member that this member's store exports."""
-        export = command("trades", self.directory / name / "me.db", "--net")
+        """Return the net quantities by member in the first export from this member's store."""
+        folder = self.directory / name
+        export = command("trades", folder / "me.db", "--net", "--cursors", folder / "cursors")
         return {row["member"]: int(row["quantity"]) for row in csv.DictReader(export.splitlines())}
 
 

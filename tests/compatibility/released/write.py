@@ -283,7 +283,8 @@ def write_store(folder: Path, store: Path, desk: Desk, owner: str, **network_fil
     recorded |= read_by_tools(store, tape, trades)
     if desk.genesis.witnesses:
         recorded["export"] = command("trades", store).splitlines()
-        recorded["net export"] = command("trades", store, "--net").splitlines()
+        bills = command("trades", store, "--net", "--cursors", store.with_suffix(".net-cursors"))
+        recorded["net export"] = bills.splitlines()
     write_packed(folder / f"{store.stem}.json.gz", json.dumps(recorded).encode())
     for file in (store, *companions(store)):
         write_packed(folder / f"{file.name}.gz", file.read_bytes())

@@ -31,6 +31,8 @@ from unit.cli.ledgers import (
 
 import gossipbook as gb
 from gossipbook.cli.commands.trades import trades
+from gossipbook.cli.common.start_failure import TransientFailure
+from gossipbook.cli.ledger.cursors import save_cursors
 from gossipbook.cli.prompt import control_socket, ledger_requests
 
 needs_sockets = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="needs Unix sockets")
@@ -154,6 +156,8 @@ def test_export_fails_if_its_cursors_cannot_be_saved(store, cursors, monkeypatch
         ([], ["--member", "bob"], "the cursors of all members"),
         (["--member", "bob"], [], f"the cursors of --member {BOB.hex()}"),
         (["--member", "bob"], ["--member", "alice"], f"the cursors of --member {BOB.hex()}"),
+        ([], ["--net"], "the cursors of single trades"),
+        (["--net"], [], "the cursors of bills"),
     ],
 )
 def test_cursors_of_one_filter_are_refused_for_another(store, cursors, first, second, message):
@@ -169,6 +173,7 @@ def test_cursors_of_one_filter_are_refused_for_another(store, cursors, first, se
         ("id,time\n1,2\n", "is not a cursor file"),
         ('name = "co-op"\n', "unknown key 'name'"),
         ('network = "00"\n[next]\n', "another network"),
+        ('network = "00"\nnet = 1\n[next]\n', "`net` is 1"),
         ('network = "00"\n[next]\nTEA = -1\n', "'TEA' has the cursor -1"),
         ('network = "00"\n[next]\nTEA = true\n', "'TEA' has the cursor True"),
         ('network = "00"\n[next]\n[last]\nTEA = 3\n', "move a cursor to `[next]`"),
@@ -179,6 +184,38 @@ def test_wrong_cursor_file_is_refused_and_kept(store, cursors, text, message):
     result = run("trades", store, "--cursors", cursors)
     assert (result.exit_code, result.stdout) == (2, "") and message in result.stderr
     assert cursors.read_text() == text
+
+
+@pytest.mark.parametrize(("first", "second"), [([], ["--net"]), (["--net"], [])])
+def test_older_cursor_file_serves_the_kind_of_its_next_export(store, cursors, first, second):
+    cursors.write_text(f'network = "{CO_OP.network_id.hex()}"\n[next]\nTEA = 4\n')
+    export = partial(run, "trades", store, "--cursors", cursors, "--market", "TEA")
+    assert export(*first).stderr.endswith("TEA: read trades 4 to 4\n")
+    assert export(*second).exit_code == 2
+
+
+@pytest.mark.parametrize("name", ["cursors.toml", "link"])
+def test_export_is_refused_until_another_has_saved_its_cursors(store, cursors, name, monkeypatch):
+    cursors.with_name("link").symlink_to(cursors)
+    refusals = []
+
+    def overlap_and_save(path, saved):
+        with pytest.raises(TransientFailure, match="another export is using") as refusal:
+            trades.main([str(store), "--cursors", str(path.with_name(name))], standalone_mode=False)
+        refusals.append(refusal.value.exit_code)
+        save_cursors(path, saved)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("gossipbook.cli.commands.trades.save_cursors", overlap_and_save)
+        assert len(numbers(run("trades", store, "--cursors", cursors))) == 6
+    assert refusals == [75] and numbers(run("trades", store, "--cursors", cursors)) == []
+
+
+def test_repeat_fails_if_the_store_ends_before_the_cursor(store, cursors):
+    cursors.write_text(f'network = "{CO_OP.network_id.hex()}"\n[next]\nTEA = 6\n')
+    result = run("trades", store, "--cursors", cursors, "--market", "TEA", "--start", 0)
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "is at 6, but this peer has only 5 final trades" in result.stderr
 
 
 def test_cursor_beyond_the_ledger_is_kept_with_a_warning(store):
@@ -365,15 +402,62 @@ def test_period_that_ends_after_a_stopped_peer_gets_a_warning(store, written):
     assert run("trades", store, "--before", datetime(2000, 1, 1, tzinfo=UTC)).stderr == ""
 
 
-@pytest.mark.long
-def test_store_of_a_stopped_member_gets_a_warning_without_a_period(store, tmp_path):
-    async def main():
-        async with gb.open_peer(CO_OP, keypair(2), store=tmp_path / "bob.db", alone=True):
-            pass
+@pytest.fixture(scope="module")
+def left_early(tmp_path_factory):
+    """The stores of alice, the witness, and of bob, who has offered 10 at 50. Alice bought 1 before
+    he stopped, and 9 afterwards. Also the time of that second trade.
+    """
+    folder, network = tmp_path_factory.mktemp("left_early"), gb.MemoryNetwork()
+    peer = partial(at_address, network, genesis=CO_OP, alone=True)
 
-    in_virtual_time(main)
-    assert "the peer is stopped" in run("trades", tmp_path / "bob.db", "--net").stderr
-    assert run("trades", store, "--net").stderr == "", "a sole witness has every final trade"
+    async def main():
+        async with peer(1, "alice", store=folder / "alice.db") as alice:
+            async with peer(2, "bob", "alice", store=folder / "bob.db") as bob:
+                await bob.place(gb.LimitOrder("TEA", "sell", price=50, quantity=10))
+                await alice.place(gb.LimitOrder("TEA", "buy", price=50, quantity=1))
+                await trio.sleep(10)
+                await bob.place(gb.LimitOrder("IDLE", "sell", price=1, quantity=1))
+            await trio.sleep(10)
+            await alice.place(gb.LimitOrder("TEA", "buy", price=50, quantity=9))
+            return alice.trades("TEA")[-1].time
+
+    return folder / "alice.db", folder / "bob.db", in_virtual_time(main)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--net",
+        "--net --before 2100-01-01",
+        "--before 2100-01-01",
+        "--net --market TEA --start 0 --after 2000-01-01",
+    ],
+)
+def test_bill_or_period_that_a_stopped_member_may_lack_fails(left_early, options):
+    result = run("trades", left_early[1], *options.split())
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "other peers may have later trades; start its peer" in result.stderr
+    assert run("trades", left_early[0], *options.split()).exit_code == 0, "a sole witness has all"
+
+
+@pytest.mark.long
+def test_stopped_member_exports_what_cannot_be_short(left_early, cursors):
+    alice, bob, time = left_early
+    bill = "--net", "--member", "bob"
+    earlier = (time - timedelta(seconds=15)).isoformat()
+    assert nets(run("trades", bob, *bill, "--before", earlier)) == [("bob", "-1", "50.00")]
+    parts = [nets(run("trades", store, *bill, "--cursors", cursors)) for store in (bob, alice)]
+    assert parts == [[("bob", "-1", "50.00")], [("bob", "-9", "450.00")]]
+    listed = run("trades", bob)
+    assert numbers(listed) == [("TEA", 0)] and "the peer is stopped" in listed.stderr
+
+
+@pytest.mark.long
+def test_bill_from_the_backup_of_a_sole_witness_fails(store, tmp_path):
+    assert run("backup", store, tmp_path / "monday").exit_code == 0
+    assert run("trades", tmp_path / "monday" / "me.db", "--net").exit_code == 1
+    assert run("trades", store, "--net").stderr == ""
 
 
 async def export_while_running(store, *options):
@@ -400,9 +484,11 @@ def test_stall_of_a_running_peer_is_in_its_snapshot():
 
 @needs_sockets
 @real_time
-async def test_peer_that_is_behind_is_reported(store, monkeypatch):
+async def test_peer_that_is_behind_is_reported_and_gives_no_bill(store, monkeypatch):
     monkeypatch.setattr("gossipbook.peer.final.inspection.is_up_to_date", lambda _: False)
     assert "warning: the peer has not caught up" in (await export_while_running(store)).stderr
+    bill = await export_while_running(store, "--net")
+    assert (bill.exit_code, bill.stdout) == (1, "") and "let it catch up" in bill.stderr
 
 
 @needs_sockets
