@@ -6,8 +6,8 @@ from campaigns.fuzz.scenarios import opening, step
 from campaigns.fuzz.script import ATTACKERS, Kind, play
 from campaigns.measures.campaign import WrongMeasure
 from campaigns.table import CAMPAIGNS
-
-from gossipbook.experiments.worlds import _watching
+from support.edits import Edit, plant
+from support.repetition import release_except
 
 SHORT_RUNS = {
     "schedules": {"seed": 0, "size": 3},
@@ -29,7 +29,7 @@ def test_every_tiny_campaign_has_a_short_run():
 @pytest.mark.long
 # Ctrl-C in the campaign of stops leaves it to the end of the process to close a file.
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
-@pytest.mark.parametrize("name", SHORT_RUNS)
+@pytest.mark.parametrize("name", release_except(SHORT_RUNS, "schedules", "black-box", "crash"))
 def test_tiny_campaign_packs(name):
     if name.startswith("crash") and (reason := unsupported_reason()):
         pytest.skip(reason)
@@ -54,6 +54,7 @@ REGRESSIONS = {
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("story", REGRESSIONS)
 def test_seed_that_once_failed_passes(story):
     name, seed, options = REGRESSIONS[story]
@@ -65,20 +66,20 @@ def test_fuzzer_notices_excess_links_that_are_not_marked(monkeypatch):
     crowd = b"".join(step("link_attacker", number, 2) for number in range(len(ATTACKERS)))
     data = opening(Kind.TIGHT) + step("connect") + crowd
     play(data)
-    monkeypatch.setattr(
-        "gossipbook.gossip.overlay.peering.Peering._mark_excess_links", lambda _: None
-    )
+    plant(Edit("Peering._mark_excess_links", ..., "pass"), monkeypatch)
     with pytest.raises(AssertionError, match="links that are not excess"):
         play(data)
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_wrong_time_of_a_longer_run_is_found_despite_a_shifted_replay(monkeypatch):
-    def late_if_long(curves, name, wanted, *, since_s, measure=_watching.time_to_stabilize_s):
-        is_long = name == "roots" and curves["second"][-1] > 4
-        return measure(curves, name, wanted, since_s=since_s) + 0.1 * is_long
-
-    monkeypatch.setattr(_watching, "time_to_stabilize_s", late_if_long)
+    late_if_long = Edit(
+        "_watching.time_to_stabilize_s",
+        "return round(",
+        'since_s -= 0.1 if name == "roots" and curves["second"][-1] > 4 else 0\nreturn round(',
+    )
+    plant(late_if_long, monkeypatch)
     with pytest.raises(WrongMeasure, match=r"equal_s is 0\.5"):
         CAMPAIGNS["measures"].function("tiny")(714569672357)
 
