@@ -85,11 +85,17 @@ class WriteQueue(Component):
             for entry in unsaved.entries
             if (log := logs.get(entry.author)) is not None and log.still_holds(entry)
         ]
+        if unsaved.seals and len(current) < len(unsaved.entries):
+            unsaved = unsaved._replace(asides=[*unsaved.asides, *self._voided_in_seals(unsaved)])
         if self.own_token is not None:  # our entry in flight may have the same seq as one of these
             own_log = self._replica.writing.log
             own = [entry for entry in current if entry.author == own_log]
             if own:
                 self._unsaved.append(Write(own))
+            if own and self._callbacks:  # a restart sends a stored vote, which may cover them
+                sealing = Write(asides=unsaved.asides, seals=unsaved.seals, votes=unsaved.votes)
+                self._unsaved.append(sealing)
+                unsaved = unsaved._replace(asides=(), seals=(), votes=())
             current = [entry for entry in current if entry.author != own_log]
         content = unsaved._replace(entries=current, clock_high_water=0)
         has_content = any(content)  # the clock alone is not worth a write
@@ -101,6 +107,20 @@ class WriteQueue(Component):
             if may_call_back:
                 self._callbacks_by_token[token], self._callbacks = self._callbacks, []
             self._outbox.put(Persist(token, write))
+
+    def _voided_in_seals(self, write: Write) -> list[Entry]:
+        """Return the entries that a fork has voided while they were queued, and that a seal in the
+        write may cover. A vote for that seal promises that they are stored.
+        """
+        covered = {author for seal in write.seals for author, _, _ in seal.logs}
+        return [
+            entry
+            for entry in write.entries
+            if entry.author in covered
+            and (log := self._replica.logs.get(entry.author)) is not None
+            and log.proof is not None
+            and not log.holds(entry)
+        ]
 
     def save_before_stop(self) -> None:
         """Persist the queued batch, and a clock that is due, since their timer may never fire."""

@@ -59,6 +59,7 @@ def scenarios() -> Iterator[bytes]:
     yield offers_that_cease()
     yield from further_logs()
     yield old_copy_after_a_clean_stop()
+    yield fork_while_a_vote_awaits_its_write()
 
 
 # -------------------------------------------------------------------- scenarios
@@ -200,6 +201,20 @@ def proofs_about_non_members() -> bytes:
     """
     return opening(Kind.ATTACKER | Kind.MEMBERS_ONLY) + b"".join(
         step("send_message", _EVIDENCE, author, 0, 0, 0) for author in range(2 * len(ATTACKERS))
+    )
+
+
+def fork_while_a_vote_awaits_its_write() -> bytes:
+    """Return a script in which a witness proposes an entry of its stolen key, whose write is held
+    back. The key then proves to be forked, but the vote must still wait for that entry.
+    """
+    witnesses = Kind.MEMBERS_ONLY | Kind.ALONE | Kind.LINKED
+    thief = Kind.ATTACKER | Kind.STOLEN_KEY
+    stolen_log = len(ATTACKERS)  # it follows those of the attackers' own keys
+    return (
+        opening(witnesses | thief, Pace.ALL & ~Pace.WRITES)
+        + step("submit", *ONE_ORDER)
+        + entries_step(stolen_log, MAIN)
     )
 
 

@@ -15,6 +15,7 @@ from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Persist
 from gossipbook.gossip.framework.outbox import Outbox
 from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.log.seal import ACCEPT, Vote
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.sim import Cluster
@@ -42,8 +43,11 @@ class Disk:
     def save_all(self):
         self.queue.save_now(Write(), lambda: setattr(self, "is_called_back", True))
 
+    def requests(self):
+        return [output for output in self._outbox.take() if isinstance(output, Persist)]
+
     def tokens(self):
-        return [output.token for output in self._outbox.take() if isinstance(output, Persist)]
+        return [request.token for request in self.requests()]
 
 
 def test_store_counts_as_failing_only_from_a_failed_write_until_one_succeeds():
@@ -83,6 +87,22 @@ def test_callback_waits_for_recovered_entries_that_an_own_write_holds_back():
     disk.queue.save()
     disk.queue.saved(*disk.tokens())
     assert disk.is_called_back
+
+
+def test_vote_is_not_stored_before_entries_that_an_own_write_holds_back():
+    """A restart would send it."""
+    disk = Disk()
+    disk.queue.save_own(Write([TestAuthor(1).write()], signed=True))
+    (own_token,) = disk.tokens()
+    recovered, vote = disk.owner.write(), Vote(1, 0, ACCEPT, bytes(32), disk.owner.author)
+    disk.replica.add([recovered], local_ms=START_MS)
+    disk.queue.add([recovered])
+    disk.queue.save_now(Write(votes=[vote]), lambda: None)
+    assert disk.requests() == []
+    disk.queue.saved(own_token)
+    disk.queue.save()
+    (request,) = disk.requests()
+    assert (request.write.entries, request.write.votes) == ([recovered], [vote])
 
 
 SHOP = gb.Genesis("shop", [gb.Market("TEA")])
