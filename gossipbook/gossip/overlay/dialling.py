@@ -9,6 +9,9 @@ Among many dead addresses, a random choice rarely finds a live one. So a peer al
 *probes* each absent regular (``address_book.py``) once in the longest backoff, besides its other
 dials. And if it has few links or few dials to spend, it tries the most promising addresses first.
 
+A peer behind NAT in a large network dials only half of ``link_target``, and nobody dials it. It has
+no link to spare, so no renewal makes room for its bootstrap addresses. It probes them in turn.
+
 ``dial_problems`` tells a user why known peers are not linked.
 """
 
@@ -62,6 +65,7 @@ class Dialling(Component):
         self._choice_count = 0
         self._outbox.add_timer("dial", self.dial)
         peering.pings.liveness.stale_callbacks.append(self._replace_stale_link)
+        peering.few_links_callbacks.append(self._probe_bootstrap)
 
     @property
     def is_awaited(self) -> bool:
@@ -146,8 +150,21 @@ class Dialling(Component):
             if (due_us := self._probe_due_us(known)) > self._outbox.now_us:
                 self._outbox.at("dial", due_us)
                 return
-            self._probes.add(known.address)
-            self._start(known)
+            self._probe(known)
+
+    def _probe_bootstrap(self) -> None:
+        """Dial the bootstrap address that has waited longest, if our links leave no room for it."""
+        if self._lacking_outbound_count(self._peering.links.values()) > 0:
+            return  # ``dial`` chooses it first
+        now_us, linked = self._outbox.now_us, set(self._peering.by_peer)
+        due = self._address_book.candidates(linked, set(self.pending), now_us)
+        waiting = [known for known in due if known.bootstrap and known.crowded_until_us <= now_us]
+        if waiting:
+            self._probe(min(waiting, key=lambda known: known.failed_us))
+
+    def _probe(self, known: KnownPeer) -> None:
+        self._probes.add(known.address)
+        self._start(known)
 
     def _needs_probe(self, known: KnownPeer) -> bool:
         return known.address not in self.pending and self._address_book.is_held_back(known)
@@ -224,9 +241,12 @@ class Dialling(Component):
         if self._search.is_running:
             links = [link for link in links if not link.is_stale]
             dials_us = [at_us for at_us in dials_us if now_us < at_us + self._search.stagger_us]
+        return self._lacking_outbound_count(links) - len(dials_us)
+
+    def _lacking_outbound_count(self, links: Collection[Link]) -> int:
         outbound_count = sum(link.dialled for link in links)
         wanted_count = self._peering.outbound_target(inbound_count=len(links) - outbound_count)
-        return wanted_count - outbound_count - len(dials_us)
+        return wanted_count - outbound_count
 
 
 _ADDRESS_PLACEHOLDER = "\0"  # lets problems that differ only in their address be grouped

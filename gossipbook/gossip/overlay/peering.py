@@ -107,6 +107,8 @@ class Peering(Component):
         self.has_left = False
         self.link_lost_callbacks: list[Callable[[Link], None]] = []
         """Called when a link closes, so that other components can release their state for it."""
+        self.few_links_callbacks: list[Callable[[], None]] = []
+        """Called in place of a renewal, while this peer has no link to spare."""
         self.relays: dict[PeerId, None] = {}
         """The peers that relayed our most recent tunnels."""
         self.reached_ms: dict[str, int] = {}
@@ -582,9 +584,13 @@ class Peering(Component):
         to reach anyone else.
         """
         self._outbox.after("renew", jittered(self._config.renew_us, self._random))
+        if lacking_link_count(self.links, self._config):
+            for callback in self.few_links_callbacks:
+                callback()
+            return
         is_full = self._has_refused_peer
         has_alternatives = is_full or self.address_book.peer_count > len(self.links)
-        if lacking_link_count(self.links, self._config) or not has_alternatives:
+        if not has_alternatives:
             return
         self._has_refused_peer = False
         links = [

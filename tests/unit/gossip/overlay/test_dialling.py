@@ -205,3 +205,30 @@ def test_untried_address_precedes_failing_ones_in_a_small_book():
     dials_of(peer, [], seconds=45)
     outputs = peer.receive(1, dead_addresses([30]))
     assert b"dead30" in dials_of(peer, outputs, seconds=150)[:2]
+
+
+def peer_behind_nat():
+    """Return a peer that has dialled all four links that it may in a large network."""
+    peer = Peer()
+    for number in range(2, 6):
+        peer.link(number, number, b"server%d" % number, dialled=True)
+    peer.receive(2, dead_addresses(range(100, 120)))
+    return peer
+
+
+def test_peer_without_a_link_to_spare_tries_its_bootstrap_addresses_in_turn():
+    peer = peer_behind_nat()
+    outputs = peer.handle(Learn(b"one")) + peer.handle(Learn(b"two"))
+    assert dials_of(peer, outputs, seconds=180)[:4] == [b"one", b"two", b"one", b"two"]
+    assert len(peer.protocol.links) == 4
+
+
+@pytest.mark.parametrize("state", ["linked", "crowded"])
+def test_bootstrap_address_is_not_probed_while_it_is_linked_or_crowded(state):
+    peer = peer_behind_nat()
+    peer.handle(Learn(b"named"))
+    if state == "linked":
+        peer.link(6, 6, b"named", dialled=True)
+    else:
+        peer.protocol.address_book.mark_crowded(b"named", peer.now_us)
+    assert dials_of(peer, [], seconds=90) == []
