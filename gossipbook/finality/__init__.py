@@ -14,6 +14,7 @@ Modules, in reading order::
     agreeing on the next seal         consensus/
     checkpoints and the ledger        sync/
     links to the witnesses            overlay/
+    members that we do not know yet   probation.py
     signing with witnesses            signing/
     changing members and markets      approvals/, plans.py, autopilot/
     restarting a network              continuation/

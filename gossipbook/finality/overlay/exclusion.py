@@ -3,7 +3,7 @@
 Only a seal proves a removal. A peer that was offline never receives that seal, and has only its
 refused dials as evidence. A refusal is not authenticated, and its sender may lag or lie. So
 refusals count only while the peer has no link, and a working link erases them. The refusal of one
-plain member is never enough: after the loss of its store, it refuses every key admitted later.
+plain member is never enough: it may lie, or have lost the store that held our admission.
 
 Refusals never stop a sole witness. It is warned, since they are its only sign of a chain split in
 which the other side does not know its key. One lying member can cause that warning.

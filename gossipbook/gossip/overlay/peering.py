@@ -571,7 +571,7 @@ class Peering(Component):
         """Add an address. Without ``peer_id`` it is a bootstrap address."""
         if peer_id is None:
             self.address_book.add_bootstrap(address)
-        elif self._access.may_link(peer_id, dialled=True):
+        else:
             preferred = self.policy.preferred
             self.address_book.offer(peer_id, address, self._outbox.now_us, kept=preferred)
         self._has_changed = True

@@ -184,10 +184,10 @@ async def test_refused_key_keeps_waiting_for_its_admission():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("contact", ["has lost its store", "lies"])
-async def test_refusals_of_one_plain_member_end_no_wait(contact):
+@pytest.mark.parametrize("founder_count", [2, 3])
+async def test_refusals_of_one_plain_member_end_no_wait(founder_count):
     """The guest knows no address of the witness."""
-    genesis = club(2 if contact == "has lost its store" else 3)
+    genesis = club(founder_count)
     at = partial(at_address, gb.MemoryNetwork(), genesis=genesis)
     async with at(3, "guest", "contact") as guest, trio.open_nursery() as nursery:
         async with at(2, "contact"), at(1, None, "contact", alone=True) as witness:
@@ -197,8 +197,7 @@ async def test_refusals_of_one_plain_member_end_no_wait(contact):
             await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
             await guest.place(limit())
         async with at(2, "contact") as member:
-            if contact == "lies":
-                refuse(member, guest)
+            refuse(member, guest)
             nursery.start_soon(partial(guest.place, limit(), client_id=1, retry=True))
             await trio.sleep(100)
             assert guest.peers() == [] and guest._driver.dialer.refusals
