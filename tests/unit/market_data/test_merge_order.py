@@ -3,13 +3,15 @@
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 
 import pytest
 from support.lies import Club
 from support.trio_peers import keypair
 
 import gossipbook as gb
-from gossipbook.market_data import Candles
+from gossipbook.market_data import Candles, Windows
+from gossipbook.market_data.windows import add_trade
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -40,6 +42,7 @@ def test_trades_of_one_millisecond_are_in_merge_order(buyers: tuple[int, int], w
         cluster.submit(buyer, gb.LimitOrder("TEA", "buy", price=60, quantity=1))
         cluster.run_for(0.06)
     cluster.run_until_converged()
+    cluster.run_for(1)  # with witnesses, `add` takes only final trades
     for peer in cluster.peers:
         first, last = peer.trades("TEA")
         assert (first.price, last.price, first.time) == (50, 51, last.time)
@@ -80,8 +83,31 @@ def test_late_trade_that_is_added_without_an_update_closes_the_candle(is_sealed:
     for order in orders:
         candles = Candles("1d")
         for added in order:
-            candles.add(added)
+            add_trade(candles, added)
         assert ends(candles) == (20, 10)
+
+
+@pytest.mark.parametrize("kind", [Candles, partial(Windows, summary=set)], ids=["candles", "any"])
+@pytest.mark.parametrize("witnesses", [0, 1])
+def test_trade_that_a_seal_may_move_is_added_only_by_feed(kind, witnesses: int):
+    cluster = gb.sim.Cluster(gb.Genesis("shop", [gb.Market("TEA")]), peers=2, witnesses=witnesses)
+    cluster.run_for(3)
+    cluster.partition([1])
+    cluster.submit(1, [gb.LimitOrder("TEA", side, price=5, quantity=1) for side in ("buy", "sell")])
+    cluster.run_for(1)
+    peer, fed, added = cluster.peers[1], kind("1d"), kind("1d")
+    (trade,) = peer.trades("TEA")
+    assert fed.feed(peer.history("TEA")) and trade in fed
+    if witnesses:
+        for aggregate in (fed, added):
+            with pytest.raises(gb.UsageError, match="is tentative, and a seal may move it"):
+                aggregate.add(trade)
+        assert trade not in added and added.changes() is None
+        cluster.heal()
+        cluster.run_until_converged()
+        (trade,) = peer.trades("TEA", final=True)
+    added.add(trade)
+    assert trade in added
 
 
 def test_seal_that_passes_a_trade_moves_it_to_the_end():
