@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from gossipbook.book.commands import OrderId
 from gossipbook.book.holdings import endowment_of
 from gossipbook.book.snapshot import decode_market
+from gossipbook.finality.replica.closes import is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed
 from gossipbook.finality.replica.roster import RosterProposal
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
@@ -98,6 +99,11 @@ def is_wait_excused(peer: PeerView) -> bool:
 
 def is_sole_witness(peer: PeerView) -> bool:
     return peer.membership.witnesses == (peer.peer_id,)
+
+
+def has_final_halt(peer: PeerView, symbol: str) -> bool:
+    """Return whether a market is patient and halted, so that no later seal adds a trade."""
+    return is_halted_for_good(symbol, as_sealed(peer.replica))
 
 
 def seals_without_links(peer: PeerView) -> bool:

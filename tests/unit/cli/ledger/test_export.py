@@ -454,6 +454,27 @@ def test_stopped_member_exports_what_cannot_be_short(left_early, cursors):
 
 
 @pytest.mark.long
+def test_stopped_member_that_has_the_halt_of_a_patient_market_gets_its_bill(tmp_path):
+    store, network = tmp_path / "bob.db", gb.MemoryNetwork()
+
+    async def main():
+        async with (
+            at_address(network, 1, "alice", genesis=CO_OP, alone=True) as alice,
+            at_address(network, 2, "bob", "alice", genesis=CO_OP, alone=True, store=store) as bob,
+        ):
+            await alice.approve(gb.ListMarket(gb.Market("JAM", patient=True)), wait=True)
+            await deal(alice, bob, "buy", "7", "2", market="JAM")
+            halt = gb.ListMarket(gb.Market("JAM", closes=gb.HALTED))
+            await alice.approve(halt, force=True, wait=True)  # carol has never linked
+            await bob.wait_until_closed("JAM")
+
+    in_virtual_time(main)
+    bill = partial(run, "trades", store, "--net", "--member", "bob")
+    assert nets(bill("--market", "JAM")) == [("bob", "2", "-14")]
+    assert bill().exit_code == 1, "the other markets are open"
+
+
+@pytest.mark.long
 def test_bill_from_the_backup_of_a_sole_witness_fails(store, tmp_path):
     assert run("backup", store, tmp_path / "monday").exit_code == 0
     assert run("trades", tmp_path / "monday" / "me.db", "--net").exit_code == 1
