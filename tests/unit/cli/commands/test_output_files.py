@@ -34,11 +34,13 @@ def folder_with_a_key(tmp_path, monkeypatch):
         "genesis club.toml --output",
         "record ann.db --output",
         "backup ann.db",
+        "replay ann.db.tape --trades",
         "demo --page",
         "peer bob --market TEA --alone --log-file",
     ],
 )
 def test_command_refuses_a_key_as_its_output(command):
+    run("record", "ann.db")
     result = run(*command.split(), KEY)
     assert result.exit_code == 2 and KEY in result.stderr
 
@@ -60,6 +62,22 @@ def test_figure_does_not_replace_a_key():
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs Unix modes")
-def test_tape_is_readable_only_by_its_owner():
+def test_tape_and_its_trades_are_private_until_their_owner_shares_them():
     assert run("record", "ann.db").exit_code == 0
-    assert os.stat("ann.db.tape").st_mode & 0o777 == 0o600
+    assert run("replay", "ann.db.tape", "--trades", "trades.csv").exit_code == 0
+    assert (mode_of("ann.db.tape"), mode_of("trades.csv")) == (0o600, 0o600)
+    os.chmod("trades.csv", 0o640)
+    assert run("replay", "ann.db.tape", "--trades", "trades.csv").exit_code == 0
+    assert mode_of("trades.csv") == 0o640
+
+
+def test_replay_of_a_truncated_tape_keeps_the_earlier_trades():
+    run("record", "ann.db")
+    os.truncate("ann.db.tape", os.path.getsize("ann.db.tape") - 5)
+    Path("trades.csv").write_text("earlier")
+    assert run("replay", "ann.db.tape", "--trades", "trades.csv").exit_code == 2
+    assert Path("trades.csv").read_text() == "earlier"
+
+
+def mode_of(path):
+    return os.stat(path).st_mode & 0o777
