@@ -63,8 +63,6 @@ class ConvergenceScenario(Scenario):
         self.merge: Merge | None = None
         self.repair: Repair | None = None
         self._skipped: list[str] = []
-        self._joiner = len(self.harness.peers)
-        self._busted_in_sync: int | None = None  # None until the late joiner has caught up
 
     # ---------------------------------------------------------------- the chapters
 
@@ -177,28 +175,11 @@ class ConvergenceScenario(Scenario):
             return super().roots()
         return {peer.index: peer.root for peer in self.harness.peers if peer.alive}
 
-    def _on_placed(self) -> None:
-        super()._on_placed()
-        if self._busted_in_sync is None and self._joiner < len(self.harness.peers):
-            joiner = self.harness.peers[self._joiner]
-            if joiner.caught_up:
-                self._busted_in_sync = joiner.statistics().busted_trades
-
-    def shown_rollbacks(self, index: int, busted: int) -> int:
-        """Count the late joiner's rollbacks from when it has caught up.
-
-        It receives one log after another, and each rolls back the trades of the earlier ones.
-        """
-        if index != self._joiner:
-            return busted
-        return 0 if self._busted_in_sync is None else busted - self._busted_in_sync
-
     def for_tables(self, result: dict[str, Any]) -> dict[str, Any]:
-        """Omit the counts of final trades, and count rollbacks as the screen does."""
+        """Omit the counts of final trades."""
         rows = [
             {key: value for key, value in row.items() if key != "final"}
-            | {"busted": self.shown_rollbacks(row["peer"], row["busted"])}
-            for row in result["peers"]
+            for row in super().for_tables(result)["peers"]
         ]
         return result | {"final_trades_busted": None, "peers": rows}
 

@@ -124,9 +124,10 @@ def test_status_line_agrees_with_the_narration(watched, words, books):
     assert books in lines[len(lines) // 2]
 
 
-def test_late_joiners_rollbacks_during_its_sync_are_only_in_the_json(watched):
+def test_table_counts_the_rollbacks_that_the_total_counts(watched):
     scenario, result, _ = watched
-    *founders, joiner = [peer["busted"] for peer in result["peers"]]
-    *shown_founders, shown_joiner = [row["busted"] for row in scenario.for_tables(result)["peers"]]
-    assert shown_founders == founders
-    assert shown_joiner < joiner == scenario.harness.peers[4].statistics().busted_trades
+    shown = [row["busted"] for row in scenario.for_tables(result)["peers"]]
+    assert shown.pop(2) is None, "the peer that has forked"
+    total = result["trades_taken_back"]
+    assert 0 < max(shown) <= total <= sum(shown) <= 2 * total  # a trade has two sides
+    assert result["peers"][4]["busted"] == scenario.harness.peers[4].statistics().busted_trades
