@@ -21,6 +21,8 @@ def ask(store: str, command: tuple[str, ...], as_json: bool) -> None:
     gossipbook ask me.db buy 1 50 in BTC-USD
     gossipbook ask me.db health
 
+    If the network has several markets, name one with `in SYMBOL`.
+
     Exits with 1 if the command fails, or if no peer answers.
     """
     try:

@@ -14,7 +14,8 @@ import asyncio
 import signal
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import redirect_stdout, suppress
+from contextlib import asynccontextmanager, redirect_stdout, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from time import perf_counter
 
@@ -44,15 +45,34 @@ COST_FACTOR = 50  # limits toolbar refreshes to 2 % of the time, however large t
 RESTORE_TIMEOUT_S = 1.0  # how long cancellation waits for the terminal to be restored
 
 
-async def run_at_terminal(
-    peer: gb.Peer, startup_messages: Sequence[str], store: str, market: str | None = None
-) -> None:
+@dataclass
+class Terminal:
+    """A prompt front end that reads commands with a line editor, and prints notices at once."""
+
+    store: str
+    market: str | None = None
+    _session: Session = field(init=False)
+
+    @asynccontextmanager
+    async def open(self, peer: gb.Peer) -> AsyncIterator[None]:
+        """Begin the session, which prints news from now on. Call ``run`` inside the block."""
+        self._session = Session(
+            peer, self.store, lambda notice: print_lines([notice.line]), market=self.market
+        )
+        async with self._session.news.watching_orders():
+            yield
+
+    async def run(self, peer: gb.Peer, startup_messages: Sequence[str]) -> None:
+        await run_at_terminal(self._session, startup_messages)
+
+
+async def run_at_terminal(session: Session, startup_messages: Sequence[str]) -> None:
     """Print the peer id and the startup messages, then run commands until the user exits."""
+    peer, store = session.peer, session.store
     with (
         redirect_stdout(unescaped(sys.stdout)),  # the editor draws with control sequences
         patch_stdout(raw=True),  # output appears above the line that is being typed
     ):
-        session = Session(peer, store, lambda notice: print_lines([notice.line]), market=market)
         session.selection.begin()
         print_lines((await session.answer("whoami")).lines)
         print_lines(

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from gossipbook.cli.common.output import Line, table
+from gossipbook.errors import UsageError
 from gossipbook.peer import inspection
 from gossipbook.peer.core.view import PeerView
 from gossipbook.services.json_fields import market_state
@@ -20,20 +21,42 @@ SHOWN_CLOSED_ROUNDS = 3  # of each series: enough to compare the last round with
 class Selection:
     """A session's current market, at first ``symbol``, or else the network's first one.
 
-    Only a terminal calls ``begin`` and ``follow``. A script does not see the selection, so its
-    orders must not go to another market.
+    A script does not see the selection, so nothing may choose a market for it. Only a terminal
+    calls ``begin`` and ``follow``, and a script's selection is cleared wherever it is in doubt.
     """
 
     def __init__(self, peer: PeerView, symbol: str | None = None) -> None:
         self._peer = peer
-        self.symbol = symbol or peer.genesis.markets[0].symbol
+        self._symbol = symbol or peer.genesis.markets[0].symbol
+        self._doubt: str | None = None  # why no market is selected
         self._when_over: Literal["stay", "next round", "any market"] = "stay"
         self._open_at_entry = set[str]()  # when the user came: these run alongside, not next
+
+    @property
+    def symbol(self) -> str:
+        """The symbol of the current market. Raises UsageError if there is none."""
+        if self._doubt is not None:
+            raise UsageError(f"no market is selected, because {self._doubt}")
+        return self._symbol
+
+    @property
+    def current(self) -> str | None:
+        """The symbol of the current market, or None."""
+        return self._symbol if self._doubt is None else None
+
+    def clear(self, why: str) -> None:
+        """Select no market until ``choose``. ``why`` has the cause and the remedy."""
+        self._doubt = why
+
+    def clear_if_ambiguous(self, why: str) -> None:
+        """Like ``clear``, unless the network has only one market."""
+        if len(self._peer.genesis.markets) > 1:
+            self.clear(why)
 
     def choose(self, symbol: str) -> None:
         """Select a market for the user, who stays there if it is over already."""
         states = _states(self._peer)
-        self.symbol = symbol
+        self._symbol, self._doubt = symbol, None
         self._when_over = "stay" if states[symbol] in OVER else "next round"
         self._open_at_entry = {listed for listed, state in states.items() if state == "open"}
 
@@ -63,7 +86,7 @@ class Selection:
             later = rounds[rounds.index(self.symbol) + 1 :]
             candidates = [symbol for symbol in later if symbol not in self._open_at_entry]
         if running := _first_running(states, candidates):
-            self.symbol, self._when_over = running, "next round"
+            self._symbol, self._when_over = running, "next round"
         return running is not None
 
 
@@ -82,7 +105,12 @@ def old_rounds(peer: PeerView) -> set[str]:
 
 
 def folded_table(
-    peer: PeerView, heads: Sequence[str], rows: Sequence[Sequence[object]], see: str, *, keep: str
+    peer: PeerView,
+    heads: Sequence[str],
+    rows: Sequence[Sequence[object]],
+    see: str,
+    *,
+    keep: str | None,
 ) -> list[Line]:
     """Format a table with the column "market", in which one line replaces the rows of old rounds.
 

@@ -7,6 +7,8 @@ from gossipbook.cli.common.output import Names
 from gossipbook.cli.prompt.notifications import News, Notice
 from gossipbook.cli.prompt.rounds import Selection
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
+from gossipbook.services.health import why_behind
 
 
 class SessionState:
@@ -26,16 +28,36 @@ class SessionState:
         self.names = Names(peer)
         self.news = News(peer, self.names, notify)
         self.verb = ""  # the name of the running command
+        self.reads_stale = False  # whether the user has asked for whatever the store holds
 
     @property
     def market(self) -> str:
-        """The symbol of the current market."""
+        """The symbol of the current market. Raises UsageError if a script has selected none."""
         return self.selection.symbol
 
     @property
     def symbols(self) -> list[str]:
         """The symbols of the markets that are currently listed."""
         return [market.symbol for market in self.peer.genesis.markets]
+
+    def is_current(self) -> bool:
+        """Return whether reads are up to date. A sole witness that can seal needs no link."""
+        return self.peer.caught_up or final_inspection.seals_without_links(self.peer)
+
+    def require_known(self, subject: str, key: gb.PeerId | None = None) -> None:
+        """Raise GossipbookError if ``subject`` would be empty only for lack of a member's history.
+
+        A lost store looks like a new one. Only other peers can say whether a key has traded.
+        """
+        peer = self.peer
+        if self.reads_stale or self.is_current():
+            return
+        keys = peer.keys_of(key or peer.peer_id)
+        if not any(inspection.has_entries_of(peer, key) for key in keys):
+            raise gb.GossipbookError(
+                f"{subject} unknown: this peer holds no history of that key, and is "
+                f"{why_behind(peer)}; ask again after `wait caught-up`"
+            )
 
     def best_prices(self, symbol: str) -> list[str | None]:
         return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]

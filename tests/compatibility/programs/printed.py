@@ -222,7 +222,7 @@ async def _ask() -> dict[str, list[Any]]:
         gb.open_peer(GENESIS, ALICE, store=store, alone=True) as peer,
         answer_clients(peer, store),
     ):
-        placed = await trio.to_thread.run_sync(ask, "buy", 1, 40)
+        placed = await trio.to_thread.run_sync(ask, "buy", 1, 40, "in", "ONE")
         refused = await trio.to_thread.run_sync(partial(ask, "buy", "nothing", exit_code=1))
     return {"$ gossipbook ask": [placed], "$ gossipbook ask, failing": [refused]}
 

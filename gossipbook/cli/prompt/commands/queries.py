@@ -54,6 +54,8 @@ async def market(session: SessionState, market: str | None) -> Answer:
 
     At a terminal, the prompt follows from a round that is over to the next: from MUG-1 to MUG-2. It
     stays in a market that was already over when you selected it.
+
+    If there are several markets, a script selects one first, or writes `in SYMBOL`.
     """
     if market is not None:
         session.selection.choose(market)
@@ -65,7 +67,7 @@ async def markets(session: SessionState) -> Answer:
     """List the markets with their units, best prices and trade counts."""
     heads = ("", "market", ">tick", ">lot", ">best bid", ">best ask", ">trades", ">own open")
     has_terms = any(market.has_terms for market in session.peer.genesis.markets)
-    rows, fields = [], []
+    current, rows, fields = session.selection.current, [], []
     for market in session.peer.genesis.markets:
         symbol = market.symbol
         bid, ask = session.best_prices(symbol)
@@ -77,11 +79,11 @@ async def markets(session: SessionState) -> Answer:
         row["own_open"] = len(session.open_orders(symbol))
         if has_terms:
             row["state"] = state_of(session.peer, market)
-        rows.append(("*" if symbol == session.market else "", *row.values()))
+        rows.append(("*" if symbol == current else "", *row.values()))
         fields.append(row | market_fields(market))
     shown_heads = (*heads, "state") if has_terms else heads
-    lines = folded_table(session.peer, shown_heads, rows, "terms", keep=session.market)
-    return Answer(lines, {"markets": fields, "current": session.market})
+    lines = folded_table(session.peer, shown_heads, rows, "terms", keep=current)
+    return Answer(lines, {"markets": fields, "current": current})
 
 
 @click.command(cls=Command)
@@ -101,16 +103,16 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
     `funds bob` shows one member's, and `funds all` every member's. For a member who is called
     "all", write `funds All`.
     """
-    peer = session.peer
+    peer, current = session.peer, session.selection.current
     is_name = who != "all" and "all" in map(str.lower, peer.all_names.values())
     if who is not None and who.lower() == "all" and not is_name:
         named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
         keys = peer.membership.members or {*known_keys(peer), *named}
         active = [key for key in keys if not inspection.is_log_closed(peer, key)]
-        return answer_funds(peer, active, market, current=session.market)
+        return answer_funds(peer, active, market, current=current)
     key = peer.peer_id if who is None else find_key(peer, who)
     require_not_retired(peer, key)
-    return answer_funds(peer, [key], market, current=session.market)
+    return answer_funds(peer, [key], market, current=current)
 
 
 @click.command(cls=Command)
@@ -153,6 +155,7 @@ async def orders(
     survives a restart. Two orders with one number, as after a lost store, get suffixes: #3-9f3a.
     Orders that closed long ago are pruned.
     """
+    session.require_known("your orders are")
     names = session.names
     heads: tuple[str, ...] = ("id", "market", "side", ">price", ">remaining", ">filled")
     if_empty = "no open orders (`orders all` shows closed ones)"
@@ -263,8 +266,9 @@ async def position(
     member's keys. Tentative trades count, unless you write `position final`. `member bob` shows
     bob's.
     """
+    session.require_known("the position is", author)
     return answer_position(
-        session.peer, market, author, final=which == "final", current=session.market
+        session.peer, market, author, final=which == "final", current=session.selection.current
     )
 
 
@@ -281,6 +285,7 @@ async def fills(session: SessionState, count: int, market: str | None, **filters
     fills 100 in BTC-USD after 2026-01-31
     """
     peer, symbol = session.peer, market or session.market
+    session.require_known("the fills are", filters["author"])
     if peer.genesis.witnesses:
         return await answer_fills(peer, symbol, limit=count, **filters)
     if any(value is not None for value in filters.values()):

@@ -196,10 +196,13 @@ async def submit(session: SessionState, command: gb.Command, client_id: int | No
     """Submit a command, and report its immediate trades and the order's state."""
     peer, names = session.peer, session.names
     async with session.news.answering:
+        signed_before = inspection.own_numbers(peer)
         receipt = await peer.submit(command, client_id=client_id)
         line, fields = names.describe_order(receipt.order_id)
         outcome, details = peer.outcome(receipt.command_id), Fields()
-        session.news.note_answered([receipt])
+        # A repeated `id` causes no event, so whatever follows about its order is news.
+        if not any(receipt.command_id.seq in numbers for numbers in signed_before):
+            session.news.note_answered([receipt])
     latest = peer.trades(receipt.order_id.market, last=TRADES_SEARCHED)
     own = [trade for trade in latest if trade.command_id == receipt.command_id]
     trades = [names.describe_trade(trade) for trade in own]

@@ -16,6 +16,7 @@ from gossipbook.cli.prompt.arguments import (
     Offer,
     converter,
     find_order,
+    in_market,
     offer_optional,
     offer_orders,
     read_number,
@@ -39,7 +40,10 @@ def offer_awaited(context: click.Context, param: click.Parameter, typed: str) ->
 @click.argument("what", type=AWAITED)
 @click.argument("value", required=False, shell_complete=offer_awaited)
 @click.option("--within", metavar="SECONDS", default="30", callback=converter(read_number))
-async def wait(session: SessionState, what: str, value: str | None, within: str) -> Answer:
+@in_market
+async def wait(
+    session: SessionState, what: str, value: str | None, within: str, market: str | None
+) -> Answer:
     """Wait until a condition holds; useful in scripts.
 
     Fails after 30 seconds, or after the time given with `within`. At a sole witness, that time
@@ -49,7 +53,7 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
     wait seconds 1.5       this much time has passed
     wait peers 2           at least this many peers are linked
     wait entries 10        this peer has applied at least this many entries
-    wait trades 3          the current market has at least this many trades
+    wait trades 3          the market has at least this many trades
     wait closed 4          own order #4 is filled, cancelled or rejected
     wait caught-up         this peer has applied what the others had on linking
     wait equal             all linked peers have the same entries; for tests,
@@ -57,6 +61,10 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
     """
     if what in STATES and value:
         raise gb.UsageError(f"unexpected {value[:40]!r} after `wait {what}`")
+    if what == "trades":
+        market = market or session.market
+    elif market is not None:
+        raise gb.UsageError(f"`wait {what}` concerns no market; write `in` only in `wait trades`")
     if what == "seconds":
         seconds = float(read_number(session, value or ""))
         await trio.sleep(seconds)
@@ -65,9 +73,9 @@ async def wait(session: SessionState, what: str, value: str | None, within: str)
     awaited = find_order(session, value or "") if what == "closed" else value or ""
     started_s = trio.current_time()
     has_held = await wait_at_most(
-        session.peer, float(within), lambda: check(session, what, awaited)[0]
+        session.peer, float(within), lambda: check(session, what, awaited, market)[0]
     )
-    holds, state = check(session, what, awaited)
+    holds, state = check(session, what, awaited, market)
     if not (has_held or holds):  # with `within 0`, this is the only check
         raise gb.UsageError(
             f"timed out after {within} s: {state}; wait longer with `within SECONDS`"
@@ -89,7 +97,7 @@ async def wait_at_most(peer: gb.Peer, limit_s: float, condition: Callable[[], bo
     return not timeout.cancelled_caught
 
 
-def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:
+def check(session: SessionState, what: str, value: Any, market: str | None) -> tuple[bool, str]:
     """Return whether the condition of a `wait` holds, and a description of the current state."""
     peer = session.peer
     if what == "closed":
@@ -107,8 +115,8 @@ def check(session: SessionState, what: str, value: Any) -> tuple[bool, str]:
             return False, f"{text}, and this peer is still replaying them"
         return is_equal, text if links else "no peer is linked"
     count = COUNT.convert(value, None, None)
-    if what == "entries":
-        now = peer.entry_count
+    if market is not None:
+        now = session.trade_count(market)
     else:
-        now = len(peer.peers()) if what == "peers" else session.trade_count(session.market)
+        now = peer.entry_count if what == "entries" else len(peer.peers())
     return now >= count, f"{now:,} of {count:,} {what}"

@@ -146,15 +146,15 @@ async def test_peer_of_an_unsorted_network_says_that_newcomers_need_its_file():
 
 
 @pytest.mark.long
-def test_script_and_ask_trade_in_the_first_market_that_was_typed():
+def test_script_trades_in_the_first_market_that_was_typed_and_ask_names_its_own():
     command = [sys.executable, "-m", "gossipbook"]
     options = ["ann", "--market", "TEA", "--market", "JAM", "--json"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([*command, "peer", *options], **pipes) as ann:
         print("buy 1 9", file=ann.stdin, flush=True)
         assert '"id": "TEA/' in ann.stdout.readline()
-        asked = subprocess.check_output([*command, "ask", "ann.db", "buy", "1", "9"], text=True)
-        assert "TEA" in asked and "JAM" not in asked
+        asked = CliRunner().invoke(gossipbook, ["ask", "ann.db", "buy", "1", "9"])
+        assert asked.exit_code == 1 and "add `in SYMBOL`" in asked.stderr
 
 
 @pytest.mark.parametrize(

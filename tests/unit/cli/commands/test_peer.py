@@ -207,7 +207,7 @@ async def test_garbage_collector_is_frozen_after_startup() -> None:
 
 @pytest.mark.long
 @real_time
-async def test_web_token_is_shown_only_on_request(tmp_path: Path) -> None:
+async def test_page_link_has_the_token_and_the_market_only_on_request(tmp_path: Path) -> None:
     store = str(tmp_path / "alice.db")
     async with gb.open_peer(GENESIS, keypair(1)) as peer:
         async with page_at("127.0.0.1:0", store, with_token=True)(peer) as line:
@@ -216,6 +216,10 @@ async def test_web_token_is_shown_only_on_request(tmp_path: Path) -> None:
         async with page_at("127.0.0.1:0", store, with_token=False)(peer) as line:
             assert re.match(r"page     http://127\.0\.0\.1:\d+/ ", line)
             assert f"{store}.token" in line and token not in line
+        async with page_at("127.0.0.1:0", store, with_token=True, market="B:1")(peer) as line:
+            assert line.endswith(f"/#token={token}&market=B%3A1")
+        async with page_at("127.0.0.1:0", store, with_token=False, market="TEA")(peer) as line:
+            assert "/#market=TEA " in line and token not in line
         async with metrics_at("127.0.0.1:0")(peer) as line:
             assert re.fullmatch(r"metrics  http://127\.0\.0\.1:\d+/metrics", line)
 
@@ -404,7 +408,8 @@ async def test_warning_about_empty_stdin_suggests_the_serve_option(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with open(os.devnull) as nothing:
-        assert await run_peer(opening(), Pipe(nothing).run) == 0
+        pipe = Pipe(nothing)
+        assert await run_peer(opening(), pipe.run, [pipe.open]) == 0
     assert "use --serve to keep it running" in caplog.text
 
 

@@ -56,7 +56,7 @@ def client_of(store: Path) -> socket.socket:
 @real_time
 async def test_ask_runs_command_on_running_peer(store: Path) -> None:
     async with serving(store) as peer:
-        placed = await call(store, "buy", "1", "50")
+        placed = await call(store, "buy", "1", "50", "in", "BTC-USD")
         assert (placed.exit_code, placed.stdout) == (0, "#1 buy 1.0 at 50.0 in BTC-USD: resting\n")
         reply = json.loads((await call(store, "--json", "sell 1 50 in BTC-USD")).stdout)
         assert (reply["command"], reply["order"]["state"]) == ("sell", "filled")
@@ -68,8 +68,9 @@ async def test_ask_runs_command_on_running_peer(store: Path) -> None:
 async def test_failing_command_exits_with_1_and_remedy(store: Path) -> None:
     async with serving(store) as peer:
         for line, words in {
-            "buy 1 50.001": "write 50.0 or 50.5",
-            "buy 1 -3": "'-3' is not a number",
+            "buy 1 50": "no market is selected, because the network has several; add `in SYMBOL`",
+            "buy 1 50.001 in BTC-USD": "write 50.0 or 50.5",
+            "buy 1 -3 in BTC-USD": "'-3' is not a number",
             "byu": "Did you mean 'buy'",
             "quit": f"stop its process, {os.getpid()}, with SIGTERM",
             "market ETH-USD": "write `in eth-usd` in each command",
@@ -78,14 +79,14 @@ async def test_failing_command_exits_with_1_and_remedy(store: Path) -> None:
             assert failed.exit_code == 1 and words in failed.stderr, line
             assert words in json.loads((await call(store, "--json", *line.split())).stdout)["error"]
         assert peer.entry_count == 0
-        assert "BTC-USD" in (await call(store, "market")).stdout, "the current market is unchanged"
+        assert "no market is selected" in (await call(store, "market")).stderr
 
 
 @real_time
 async def test_notifications_are_collected_after_first_news_command(store: Path) -> None:
     async with serving(store) as peer:
         assert "from now on" in (await call(store, "news")).stdout
-        await call(store, "buy", "1", "50")  # already reported in the answer
+        await call(store, "buy 1 50 in BTC-USD")  # already reported in the answer
         await peer.submit(gb.LimitOrder("BTC-USD", "sell", price=50, quantity=1))
         await trio.sleep(0.1)
         reply = json.loads((await call(store, "news", "--json")).stdout)["news"]
@@ -248,7 +249,7 @@ async def test_stores_with_long_similar_names_get_distinct_sockets(
 ) -> None:
     first, second = tmp_path / f"{stem}1.db", tmp_path / f"{stem}2.db"
     async with serving(first) as peer, serving(second) as other:
-        assert (await call(first, "buy 1 50")).exit_code == 0
+        assert (await call(first, "buy 1 50 in BTC-USD")).exit_code == 0
         assert (peer.entry_count, other.entry_count) == (1, 0)
     assert list(tmp_path.glob("*.socket")) == []
 

@@ -117,7 +117,7 @@ async def test_only_a_terminal_leaves_a_closed_first_market(states: str, selecte
             patch.object(line_editor, "LineEditor", autospec=True) as editor,
             create_app_session(output=DummyOutput()),
         ):
-            await line_editor.run_at_terminal(peer, [], "me.db")
+            await line_editor.run_at_terminal(Session(peer, "me.db"), [])
         assert (editor.call_args.args[0].market, Session(peer).market) == (selected, "A")
 
 

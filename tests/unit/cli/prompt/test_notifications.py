@@ -140,11 +140,13 @@ async def test_own_order_expiry_is_notified_once_in_idle_market() -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_large_update_is_summarized_except_for_busted_trades() -> None:
+async def test_large_update_is_summarized_except_for_busted_trades_and_late_cancels() -> None:
     async with my_news() as (news, _):
         old = [trade(gb.OrderId("ONE", ALICE, seq, 0), OPEN) for seq in range(30)]
-        busted, older = news.of_market(update([trade(HIS, OPEN)], old))
-        assert (busted.kind, older.kind) == ("busted", "older")
+        cancelled = gb.Cancelled(CANCEL, OPEN, D(6), "requested", "buy", D(50))
+        notices = news.of_market(update([trade(HIS, OPEN), cancelled], [*old, TOO_LATE]))
+        busted, late, older = notices
+        assert (busted.kind, late.kind, older.kind) == ("busted", "rejected", "older")
         assert older.line.text.startswith("30 older events of your orders in ONE")
 
 

@@ -14,8 +14,8 @@ from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.commands import prompt
-from gossipbook.cli.prompt.pipe import READS, Pipe, read_lines
-from gossipbook.cli.prompt.session import Session
+from gossipbook.cli.prompt.pipe import Pipe, read_lines
+from gossipbook.cli.prompt.session import READS, Session
 
 GENESIS = gb.Genesis("machines", [gb.Market("BTC-USD", tick_size="0.01")])
 
@@ -64,13 +64,64 @@ async def test_json_gives_one_object_for_each_command(capsys: pytest.CaptureFixt
     assert [item["price"] for item in objects[2]["trades"]] == ["50.00"]
 
 
+async def markets_of_orders(script: str, symbols: str, folder: Path, **options: Any) -> list[str]:
+    """Run a script's lines, which `;` separates. Return the markets of its orders, by price."""
+    (folder / "script").write_text(script.replace("; ", "\n"))
+    own = keypair(1).peer_id
+    genesis = gb.Genesis("shop", [*map(gb.Market, symbols.split())], [own], witnesses=[own])
+    with open(folder / "script") as stdin:
+        pipe = Pipe(stdin, **options)
+        async with gb.open_peer(genesis, keypair(1)) as peer, pipe.open(peer):
+            await pipe.run(peer, [])
+            orders = sorted(peer.orders(), key=lambda order: order.price)
+    return [order.order_id.market for order in orders]
+
+
+@pytest.mark.parametrize(
+    ("symbols", "market", "script", "expected"),
+    [
+        ("TEA", None, "sell 1 1; byu 1 2; sell 1 3", "TEA TEA"),
+        ("TEA", None, "market JAM; sell 1 1", ""),
+        ("TEA", None, "list JAM; wait seconds 0.05; sell 1 1; sell 1 2 in JAM", "TEA JAM"),
+        ("JAM TEA", None, "sell 1 1; sell 1 2 in TEA; sell 1 3; market TEA; sell 1 4", "TEA TEA"),
+        ("JAM TEA", "TEA", "sell 1 1; cancel 9; sell 1; sell 1 2", "TEA TEA"),
+        ("JAM TEA", "TEA", "market JAMM; sell 1 1; market JAM; sell 1 2", "JAM"),
+        ("JAM TEA", "TEA", "market JAM now; market; sell 1 1; sell 1 2 in JAM", "JAM"),
+        ("JAM TEA", "TEA", "markt JAM; sell 1 1", ""),
+        ("JAM TEA", "TEA", "markets JAM; sell 1 1", ""),
+    ],
+)
+@real_time
+async def test_script_orders_only_in_a_market_that_is_beyond_doubt(
+    symbols: str, market: str | None, script: str, expected: str, tmp_path: Path
+) -> None:
+    assert await markets_of_orders(script, symbols, tmp_path, market=market) == expected.split()
+
+
+@real_time
+async def test_script_without_a_market_reads_only_what_it_names_or_what_covers_all(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    script = "book; fills; wait trades 1; markets; position; funds; orders; book in TEA"
+    script += "; sell 1 5 in TEA; buy 1 5 in TEA; wait trades 1 in TEA within 1"
+    await markets_of_orders(script, "JAM TEA", tmp_path, as_json=True)
+    answers = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+    assert [answer["line"] for answer in answers if "error" in answer] == [1, 2, 3]
+    assert answers[0]["error"] == (
+        "no market is selected, because the network has several; select one with `market SYMBOL`, "
+        "or add `in SYMBOL` to the command"
+    )
+    assert answers[3]["current"] is None
+
+
 async def piped_at_guest(network: gb.MemoryNetwork, lines: list[str], **options: Any) -> Pipe:
     pipe, transport = Pipe(None, as_json=True, **options), network.transport("guest")
     async with (
         gb.open_peer(GENESIS, keypair(2), transport=transport, bootstrap=["host"]) as peer,
         aclosing(each(lines)) as incoming,
+        pipe.open(peer),
     ):
-        await pipe.answer(Session(peer), incoming)
+        await pipe.answer(pipe._session, incoming)
     return pipe
 
 

@@ -133,10 +133,10 @@ async def test_ask_command_returns_the_same_json_as_the_http_api(tmp_path: Path)
         assert await ask("position") == {"positions": await fetch("position")}
         for command, route in {
             "position final in TEA": "position?market=TEA&final=true",
-            "fills": "fills?market=TEA",
-            "fills 1": "fills?market=TEA&limit=1",
-            "fills from 1": "fills?market=TEA&since=1",
-            "fills from 9": "fills?market=TEA&since=9",
+            "fills in TEA": "fills?market=TEA",
+            "fills 1 in TEA": "fills?market=TEA&limit=1",
+            "fills from 1 in TEA": "fills?market=TEA&since=1",
+            "fills from 9 in TEA": "fills?market=TEA&since=9",
         }.items():
             assert await ask(command) == await fetch(route), command
 

@@ -105,7 +105,7 @@ async def test_notices_wait_for_the_running_command() -> None:
                 if is_answered:
                     alice.session.news.note_answered([receipt])
             await trio.sleep(1)
-        assert alice.notice_texts() == ["#3 bought 1.0 at 50.0 with your own #1; filled"]
+        assert alice.notice_texts() == ["#3 bought 1.0 at 50.0 with your own #1 in BTC-USD; filled"]
 
 
 async def test_stored_history_produces_no_notices() -> None:
