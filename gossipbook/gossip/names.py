@@ -158,13 +158,18 @@ class NameExchange(Component):
         self._outbox.add_timer("serve names", self._serve_pages)
 
     def claim(self, name: str) -> None:
-        """Take a valid name, unless our key has it already."""
+        """Take a valid name, in place of any that our key has taken before.
+
+        Our store may be an old backup, and lack the key's latest claim. So the version is the time,
+        and we sign even a name that the store has already. A wrong clock cannot make the version
+        fall below one that we hold.
+        """
         self._own_name = name
         held = self._names.claim_of(self._own_id)
-        if held is None or held.text != name:
-            version = 0 if held is None else min(held.version + 1, MAX_INTEGER)
-            network_id = self._replica.genesis.network_id
-            self._keep(NameClaim.sign(self._keypair, name, version=version, network_id=network_id))
+        least = 0 if held is None else held.version + 1
+        version = min(max(least, self._outbox.local_ms), MAX_INTEGER)
+        network_id = self._replica.genesis.network_id
+        self._keep(NameClaim.sign(self._keypair, name, version=version, network_id=network_id))
 
     def _keep(self, claim: NameClaim) -> None:
         self._names.add(claim)
@@ -280,14 +285,14 @@ class NameExchange(Component):
                 if not claim.is_signed(self._replica.genesis.network_id):
                     raise BadSignature(f"the name of {short(claim.key)} has an invalid signature")
                 self._keep(claim)
-                if claim.key == self._own_id:
+                if claim.key == self._own_id and claim.text != self._own_name:
                     self._correct_own_name()
         progress.waiting = tuple(waiting[:PAGE_CLAIMS])
         if len(waiting) > PAGE_CLAIMS and progress.logs_at_refusal is None:
             progress.logs_at_refusal = len(self._replica.frontier)
 
     def _correct_own_name(self) -> None:
-        """Outbid a claim that our key has signed with another store, such as a lost one."""
+        """Outbid a claim that our key has signed with another store, and a clock that was ahead."""
         if self._own_name is not None and self._corrections < MAX_CORRECTIONS:
             self._corrections += 1
             self.claim(self._own_name)

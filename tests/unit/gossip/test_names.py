@@ -21,6 +21,7 @@ TEA = gb.Genesis("exchange", [gb.Market("TEA")])
 ANN, BOB, CY = (gb.Keypair.from_seed(bytes([number]) * 32) for number in (1, 2, 3))
 ANN_SHOWN = "ann (8a88e3dd)"
 OTHER_ROOT = b"\1" * 32
+NOW_S = 1_800_000_000
 
 
 def opening(network, keypair, *bootstrap, genesis=TEA, **options):
@@ -150,9 +151,50 @@ def test_peer_that_returns_reads_the_newest_names_first(missed, within_s):
 async def test_new_name_prevails_after_a_lost_store():
     network = gb.MemoryNetwork()
     async with opening(network, BOB) as bob:
-        for name in "zoe", "ann":  # with equal versions, "zoe" is the greater claim
+        for name in "zoe", "ann":  # with equal versions, "zoe" would be the greater claim
             async with opening(network, ANN, BOB, name=name):
                 await trio.sleep(2)
+        assert bob.name_of(ANN.peer_id) == ANN_SHOWN
+
+
+async def visit(network, contact, name, *, at_s, store=None):
+    """Run Ann beside one contact, with a clock that begins at this time."""
+    began_s = trio.current_time()
+
+    def clock():
+        return at_s + trio.current_time() - began_s
+
+    async with opening(network, ANN, contact, name=name, store=store, clock=clock):
+        await trio.sleep(2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("latest", ["latest", "first"])
+@virtual_time
+async def test_name_given_on_an_old_backup_prevails_over_those_that_it_has_not_met(latest):
+    network, backup, store = gb.MemoryNetwork(), gb.MemoryStore(), gb.MemoryStore()
+    async with opening(network, BOB) as bob, opening(network, CY) as cy:
+        await visit(network, CY, "first", at_s=NOW_S, store=backup)
+        network.partition([BOB.peer_id.hex()[:4], ANN.peer_id.hex()[:4]], [cy.address])
+        for at_s, name in (10, "first"), (20, "second"), (30, "third"):
+            await visit(network, BOB, name, at_s=NOW_S + at_s, store=store)
+        network.partition([CY.peer_id.hex()[:4], ANN.peer_id.hex()[:4]], [bob.address])
+        await visit(network, CY, latest, at_s=NOW_S + 40, store=backup)
+        assert bob.name_of(ANN.peer_id) == "third (8a88e3dd)"
+        network.heal()
+        bob.join(cy.address)
+        await trio.sleep(30)
+        assert bob.name_of(ANN.peer_id) == cy.name_of(ANN.peer_id) == f"{latest} (8a88e3dd)"
+
+
+@pytest.mark.parametrize("is_store_kept", [False, True])
+@virtual_time
+async def test_name_that_a_fast_clock_has_dated_is_replaced(is_store_kept):
+    network, store = gb.MemoryNetwork(), gb.MemoryStore()
+    async with opening(network, BOB) as bob:
+        await visit(network, BOB, "zoe", at_s=NOW_S + 86_400, store=store)
+        assert bob.name_of(ANN.peer_id) == "zoe (8a88e3dd)"
+        await visit(network, BOB, "ann", at_s=NOW_S, store=store if is_store_kept else None)
         assert bob.name_of(ANN.peer_id) == ANN_SHOWN
 
 
@@ -310,7 +352,7 @@ def test_twin_with_another_name_is_outbid_only_a_few_times():
     peer.protocol._name_exchange.claim("ann")
     shown = []
     for serial in range(1, exchange.MAX_CORRECTIONS + 2):
-        offer(peer, claim(1, "twin", version=10 * serial), serial=serial)
+        offer(peer, claim(1, "twin", version=serial << 50), serial=serial)
         shown += held(peer)
     assert shown == ["ann", "ann", "ann", "ann", "twin"]
 
