@@ -2,8 +2,12 @@
 
 The table is in memory only, so a restart revokes all of them. It holds hashes of the secrets, and
 remembers ended invitations for a while, so that a late guest learns the reason.
+
+Keys are free, so refusing a removed member's key does not keep the member out. An invitation
+therefore ends for everybody once a member that has presented it is removed.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
 from hashlib import sha256
@@ -35,15 +39,24 @@ class Issued:
     name: str | None
     replaces: PeerId | None
     guests: set[PeerId] = field(default_factory=set)
+    returning_members: set[PeerId] = field(default_factory=set)
+    """The members that have presented it, which costs no use."""
     turned_away: set[PeerId] = field(default_factory=set)
     is_revoked: bool = False
+    is_known_to_removed: bool = False
 
     @property
     def uses_left(self) -> int:
         return self.uses - len(self.guests)
 
     def is_open(self, now: datetime) -> bool:
-        return not self.is_revoked and now < self.expires and self.uses_left > 0
+        has_ended = self.is_revoked or self.is_known_to_removed or now >= self.expires
+        return not has_ended and self.uses_left > 0
+
+    @property
+    def holders(self) -> set[PeerId]:
+        """The keys that are known to have the secret."""
+        return self.guests | self.returning_members
 
 
 class InvitationTable:
@@ -78,6 +91,11 @@ class InvitationTable:
     def open(self, now: datetime) -> list[Issued]:
         """Return the invitations that can still be used, oldest first."""
         return [issued for issued in self._issued.values() if issued.is_open(now)]
+
+    def end_those_of_removed(self, is_removed: Callable[[PeerId], bool], now: datetime) -> None:
+        """End each open invitation that a removed member holds."""
+        for issued in self.open(now):
+            issued.is_known_to_removed = any(map(is_removed, issued.holders))
 
     def turn_away(self, key: PeerId) -> None:
         """Make the invitations so far refuse a key. Its use stays spent, as it knows the secret."""
@@ -119,6 +137,10 @@ def require_usable(issued: Issued, key: PeerId, name: str, now: datetime) -> Non
         raise UsageError("the inviter has turned you away; to try again, ask for a new invitation")
     if issued.is_revoked:
         raise UsageError(f"the invitation was revoked; {ASK_AGAIN}")
+    if issued.is_known_to_removed:
+        raise UsageError(
+            f"the invitation has ended, since a member who used it was removed; {ASK_AGAIN}"
+        )
     if not issued.uses_left and key not in issued.guests:
         guests = f"{issued.uses} {plural('guest', issued.uses)}"
         raise UsageError(f"the invitation is used up: it was for {guests}; {ASK_AGAIN}")

@@ -6,6 +6,7 @@ import pytest
 import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.guests import final_reply, invite
 from support.repetition import repeated
 from support.trio_peers import keypair, until
 from trio.testing import MockClock
@@ -194,6 +195,78 @@ async def test_removal_warns_of_open_invitations(autojump_clock):
         _, warning, listed = await ann.desk.output("remove bob")
         assert "`revoke all`" in warning and "invitation 1 is for 5 guests" in listed
         assert is_refused(await ann.ask(2, secret), "the witnesses have removed it")
+
+
+ENDED = "since a member who used it was removed"
+
+
+@pytest.mark.trio
+async def test_removal_ends_only_the_invitation_of_that_member(autojump_clock):
+    async with door() as ann:
+        used, other = await ann.invite("5"), await ann.invite("5")
+        for guest, secret in (10, used), (11, used), (12, other):
+            assert isinstance(await ann.ask(guest, secret), Welcome)
+        await ann.peer.approve(gb.Remove(keypair(10).peer_id), wait=True)
+        listed = (await ann.desk.do("revoke")).fields["invitations"]
+        assert [row["number"] for row in listed] == [2]
+        assert is_refused(await ann.ask(13, used), ENDED)
+        assert isinstance(await ann.ask(11, used), Welcome), "another member still returns with it"
+        assert isinstance(await ann.ask(13, other), Welcome)
+
+
+@pytest.mark.trio
+async def test_removal_ends_an_invitation_with_which_the_member_has_only_returned(autojump_clock):
+    async with door() as ann:
+        secret = await ann.invite("5")
+        assert isinstance(await ann.ask(2, secret, network_id=ALONE.network_id), Welcome)
+        await ann.peer.approve(gb.Remove(BOB.peer_id), wait=True)
+        assert is_refused(await ann.ask(10, secret), ENDED)
+
+
+@pytest.mark.trio
+async def test_invitation_outlasts_a_replaced_key_but_not_the_removal_of_its_heir(autojump_clock):
+    async with door() as ann:
+        secret, heir = await ann.invite("5"), keypair(20).peer_id
+        await ann.ask(10, secret)
+        await ann.peer.approve(gb.Replace(keypair(10).peer_id, heir), wait=True)
+        assert isinstance(await ann.ask(11, secret), Welcome)
+        await ann.peer.approve(gb.Remove(heir), wait=True)
+        assert is_refused(await ann.ask(12, secret), ENDED)
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_guests_wait_while_the_inviter_approves_the_removal_of_one(autojump_clock):
+    async with door(TOGETHER, (ALICE, BOB, CAROL)) as ann:
+        secret = await ann.invite("5")
+        await ann.ask(10, secret)
+        for desk in ann.others:
+            await desk.peer.approve(gb.Admit(keypair(10).peer_id, witness=False))
+        await until(lambda: len(ann.peer.membership.members) == 4, "the guest is admitted")
+        await ann.peer.approve(gb.Remove(keypair(10).peer_id))
+        reply = await ann.ask(11, secret)
+        assert isinstance(reply, Waiting) and "is being removed" in reply.reason
+        await ann.peer.withdraw_approvals(keypair(10).peer_id)
+        await trio.sleep(5)
+        assert "must approve" in (await ann.ask(11, secret)).reason
+
+
+@pytest.mark.long
+@pytest.mark.trio
+async def test_volunteer_that_was_cut_off_admits_no_member_that_another_has_removed(autojump_clock):
+    network, club = gb.MemoryNetwork(), TOGETHER.changed(quorum="majority")
+    keys = [ALICE, BOB, CAROL]
+    async with gb.open_peers(club, 3, keypairs=keys, network=network, autopilot=True) as peers:
+        inviter, *others = peers
+        invitation, guest = invite(inviter, uses=5), keypair(10).peer_id
+        assert isinstance(await final_reply(inviter, invitation, guest, "eve"), Welcome)
+        network.partition([inviter.address], [peer.address for peer in others])
+        await others[0].approve(gb.Remove(guest), wait=True)
+        await trio.sleep(30)
+        with trio.move_on_after(5):
+            await final_reply(inviter, invitation, keypair(11).peer_id, "eva")
+        network.heal()
+        assert is_refused(await final_reply(inviter, invitation, keypair(11).peer_id, "eva"), ENDED)
 
 
 @pytest.mark.trio
