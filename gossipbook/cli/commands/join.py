@@ -8,7 +8,7 @@ from typing import Any
 import click
 import trio
 
-from gossipbook.cli.commands.member import run_member
+from gossipbook.cli.commands.member import chosen_autopilot, no_autopilot_option, run_member
 from gossipbook.cli.commands.peer_options import PeerOptions, name_option, peer_options
 from gossipbook.cli.common.start_failure import report_start_failure
 from gossipbook.peer.final.invitation import Invitation
@@ -27,8 +27,9 @@ NO_DISCOVERY = (
 @click.argument("text", metavar="INVITATION")
 @name_option
 @click.option("--no-listen", is_flag=True, help="Accept no connections: only dial other peers.")
+@no_autopilot_option
 @peer_options
-def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
+def join(text: str, name: str, no_listen: bool, no_autopilot: bool, **others: Any) -> None:
     """Join a market with an INVITATION from `gossipbook start` or `invite`.
 
     Creates your key, the network file and the store in the folder NAME, and opens the prompt once
@@ -40,6 +41,7 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
         print_to_stderr(NO_DISCOVERY)
         others["lan"] = False
     options = PeerOptions(**others)
+    autopilot = chosen_autopilot(options, no_autopilot=no_autopilot)
     if no_listen and options.listen is not None:
         raise click.UsageError("--no-listen contradicts --listen; give only one of them")
     with report_start_failure():
@@ -51,4 +53,4 @@ def join(text: str, name: str, no_listen: bool, **others: Any) -> None:
         transport = member.transport(
             False if no_listen else options.listen, options.advertise, default=Default.ROUTE
         )
-    run_member(member, transport, options, joins=True)
+    run_member(member, transport, options, joins=True, autopilot=autopilot)

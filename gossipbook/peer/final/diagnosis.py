@@ -5,7 +5,6 @@
 import logging
 
 from gossipbook.finality.consensus.witness_status import ONLINE_US
-from gossipbook.genesis import Genesis
 from gossipbook.gossip.framework.events import is_host_away
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.peer.final import inspection
@@ -143,14 +142,13 @@ class Diagnosis:
 
 
 class AutopilotNotice:
-    """Warns, once in each run, that a sole witness lacks the autopilot of its market."""
+    """Warns, once in each run, that a sole witness lacks the autopilot that a link runs."""
 
-    def __init__(self, peer: Peer, log: FinalLog, *, has_folder: bool) -> None:
+    def __init__(self, peer: Peer, log: FinalLog) -> None:
         self._peer = peer
         self._log = log
         self._finality = finality = finality_of(peer._driver)
         self._may_lack_option = finality.autopilot is None and peer.genesis.quorum == "majority"
-        self._had_autopilot = has_folder and _is_founded_by_volunteer(peer.genesis.origin)
 
     def review(self) -> None:
         """Give the notice if it is due. The driver calls this after each timer."""
@@ -163,12 +161,4 @@ class AutopilotNotice:
             return False
         has_volunteer = any(link.has(StatusFlag.VOLUNTEER) for link in self._peer.running.links)
         # A store that is lost or old may show a seat that has long passed on.
-        return (self._had_autopilot or has_volunteer) and self._peer.submit_obstacle is None
-
-
-def _is_founded_by_volunteer(origin: Genesis) -> bool:
-    """Return whether this is a genesis that ``peer/folder/founding.py`` writes only with the
-    option.
-    """
-    is_named_after_market = [market.symbol for market in origin.markets] == [origin.name]
-    return origin.quorum == "majority" and len(origin.members or ()) == 1 and is_named_after_market
+        return has_volunteer and self._peer.submit_obstacle is None

@@ -54,7 +54,8 @@ async def start_market(
     This peer is the sole witness, so trades become final only while it runs. A final trade is on
     its disk alone until another member has received that trade. With ``autopilot=True``, a new
     market gets a majority quorum, and the members that also pass it take turns as witnesses.
-    Each of them can invite and approve, whether it is a witness or not.
+    Each of them can invite and approve, whether it is a witness or not. A folder remembers the
+    option until a call passes ``autopilot=False``.
 
     - ``folder`` holds the key, the network file and the store. The first call creates it, and later
       calls resume it as ``open_folder`` does, also after a cancellation or a crash at any point.
@@ -72,7 +73,7 @@ async def start_market(
     parse(listen, port_zero=True)  # None would mean all addresses
     _check_call("start_market", peer_options, TlsTransport(listen, advertise=advertise))
     files = _member_folder(folder, name)
-    autopilot = peer_options.get("autopilot", False)
+    autopilot = bool(peer_options.get("autopilot"))
     genesis = await found(files, market or DEFAULT_MARKET, name, autopilot=autopilot)
     if market is not None:
         _require_same_market(files, genesis, market)
@@ -108,6 +109,7 @@ async def join_market(
       address that nobody chose, the peer moves to the new one, and ``Peer.address`` follows.
     - ``name`` is a new member's name; by default the folder's name.
     - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport`` and ``name``.
+      If you omit ``autopilot``, the folder's last choice holds.
 
     The block begins once the peer is admitted, has caught up and can submit. Admission may need
     other witnesses, so use a timeout; the reason for a wait is logged as a warning. A member that
@@ -146,6 +148,7 @@ async def open_folder(
     - ``listen`` is that of ``TlsTransport``, or False to only dial. By default the peer listens
       where it last did, if it ever has.
     - ``peer_options`` are those of ``open_peer``, except ``store``, ``transport`` and ``name``.
+      If you omit ``autopilot``, the folder's last choice holds.
 
     The peer dials the members that it knows. The sole witness can submit at once. Any other member
     can once a peer has confirmed its log; see ``Peer.wait_until_caught_up``. If nobody answers
@@ -189,7 +192,8 @@ def _check_call(function: str, options: dict[str, Any], transport: TlsTransport)
         raise UsageError(
             f"{function} takes no {min(unknown)}=; peer options are {', '.join(sorted(allowed))}"
         )
-    wants_autopilot(options.get("autopilot", False))
+    if options.get("autopilot") is not None:
+        wants_autopilot(options["autopilot"])
     addresses = parse_addresses(transport, options.get("bootstrap", ()))
     options["bootstrap"] = [address.decode() for address in addresses]
 

@@ -18,7 +18,7 @@ from support.protocol_driver import key
 from support.task_backends import TaskTransport
 from support.trio_peers import as_generated, drain_events
 from support.unconfigured import use_log_handlers
-from support.virtual_time import real_time, run_in_virtual_time, virtual_time
+from support.virtual_time import run_in_virtual_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
@@ -194,17 +194,6 @@ async def test_only_the_sole_witness_is_told_once_of_a_linked_volunteer(has_volu
     ):
         await trio.sleep(30)
     assert caplog.text.count(OMITTED) == has_volunteer
-
-
-@pytest.mark.parametrize("had_autopilot", [False, True])
-@real_time
-async def test_founders_program_is_told_only_if_its_market_had_the_option(
-    had_autopilot, tmp_path, caplog
-):
-    for autopilot in (had_autopilot, False):
-        async with gb.start_market(tmp_path / "ann", listen="127.0.0.1:0", autopilot=autopilot):
-            pass
-    assert caplog.text.count(OMITTED) == had_autopilot
 
 
 async def see_two_forks(transport, witnesses=(), handlers=()):

@@ -41,6 +41,13 @@ def error_of(line, status=2):
     return " ".join(result.output.split())
 
 
+@pytest.mark.parametrize("command", ["start", f"join {INVITATION}"])
+def test_contradicting_options_of_the_autopilot_create_nothing(command, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert "contradicts" in error_of(f"{command} --as bob --autopilot --no-autopilot")
+    assert not any(tmp_path.iterdir())
+
+
 def test_founder_is_the_only_member_and_witness_and_her_new_store_is_not_lost(ann, tmp_path):
     genesis, key = gb.Genesis.load(ann.network), gb.Keypair.load(ann.key).peer_id
     assert genesis.witnesses == genesis.members == (key,) and genesis.names == {key: "ann"}

@@ -1,4 +1,4 @@
-"""The option reaches the peer from the command line and from asyncio, and no folder keeps it."""
+"""The option reaches the peer from the command line and from asyncio, and a folder keeps it."""
 
 import asyncio
 import re
@@ -22,18 +22,18 @@ def start(folder, *options):
     return subprocess.run([*words, *options], cwd=folder, timeout=120, check=False, **pipes)
 
 
-def test_start_founds_a_majority_market_whose_folder_forgets_the_option(tmp_path):
+def test_start_founds_a_majority_market_whose_folder_keeps_the_option_until_it_is_ended(tmp_path):
     first = start(tmp_path, "--autopilot")
     assert re.search(r"gossipbook join \S+ --as NAME --autopilot\n", first.stdout)
     assert "1, of which none may fail now; this peer runs the autopilot" in first.stdout
     assert "the market now needs this peer" in first.stderr
     assert gb.Genesis.load(tmp_path / "ann/market.network").quorum == "majority"
-    second = start(tmp_path)
+    assert "this peer runs the autopilot" in start(tmp_path).stdout
+    second = start(tmp_path, "--no-autopilot")
     assert second.returncode == 0 and "autopilot" not in second.stdout
     rule = "\n         Beside a server, only machines that stay on should volunteer.\n"
     assert rule in first.stdout and rule not in second.stdout
-    assert second.stderr.count("restart it with --autopilot") == 1
-    assert "restart it with --autopilot" not in first.stderr
+    assert not (tmp_path / "ann/autopilot").exists()
 
 
 @pytest.mark.release
