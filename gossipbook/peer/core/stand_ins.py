@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache
-from typing import Any
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Funds, Genesis, Market
@@ -134,6 +133,7 @@ def _absent_member(number: int) -> PeerId:
 def _with_keys(market: Market, substitutes: Mapping[PeerId, PeerId]) -> Market:
     if not market.funds:
         return market
-    funds = {key and substitutes.get(key, key): row for key, row in market.funds.items()}
-    arguments: dict[str, Any] = given_arguments(market) | {"funds": funds}
+    arguments = given_arguments(market)
+    rows = arguments["funds"].items()
+    arguments["funds"] = {key and substitutes.get(key, key): row for key, row in rows}
     return Market(**arguments)

@@ -82,7 +82,8 @@ def continue_network(
       listing that clears it in the new network. A market that has not closed may become
       patient. Its orders then rest until the halt, unless they expire before the close. A closed
       group stays closed: if you omit ``members``, it keeps those that have not forked, and new
-      witnesses join them.
+      witnesses join them. The quorum and the interval of checkpoints are kept too, unless you
+      state them.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.

@@ -89,8 +89,8 @@ def test_continuation_keeps_funds_and_hours_omitted_from_toml(folder: Path) -> N
     market = '[[markets]]\nsymbol = "TEA"\nmember_funds.p1.cash = 7'
     Path("terms.toml").write_text(f"{HEAD}\n{market}\n[members]\n{members}")
     made = run("continue", "funded.db", "terms.toml")
-    assert "TEA changes funds of p1: not set -> quantity 0, cash 7\nTEA is halted" in made.stderr
-    funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(0, 7)}
+    assert "TEA changes funds of p1: not set -> quantity 5, cash 7\nTEA is halted" in made.stderr
+    funds = {None: gb.Funds(5, 50), first: gb.Funds(1), second: gb.Funds(5, 7)}
     assert gb.Genesis.load("terms.network").markets == (
         gb.Market("TEA", funds=funds, closes=gb.HALTED),
     )
@@ -151,9 +151,7 @@ async def test_key_that_a_continuation_leaves_out_can_get_a_successor(folder: Pa
 
 @pytest.mark.long
 @real_time
-async def test_dropped_majority_is_a_warning_whose_remedy_restores_the_autopilot(
-    folder: Path,
-) -> None:
+async def test_majority_is_kept_unless_the_file_states_another_quorum(folder: Path) -> None:
     old = CLUB.changed(witnesses=[KEYS[0].peer_id], quorum="majority")
     order = gb.LimitOrder("TEA", "buy", price=5, quantity=1)
 
@@ -173,11 +171,10 @@ async def test_dropped_majority_is_a_warning_whose_remedy_restores_the_autopilot
     members = "\n".join(f'{name} = "{key.hex()}"' for name, key in MEMBERS.items())
     terms = f'name = "club"\nwitnesses = ["p0"]\n[[markets]]\nsymbol = "TEA"\n[members]\n{members}'
     await trio.Path("next.toml").write_text(terms)
-    dropped = run("continue", "a.db", "next.toml")
-    assert dropped.exit_code == 0 and 'quorum = "majority"' in dropped.stderr
-    assert gb.Genesis.load("next.network").quorum == CLUB.quorum
-    await trio.Path("next.toml").write_text(f'quorum = "majority"\n{terms}')
-    kept = run("continue", "a.db", "next.toml", "--accept-loss", "--output", "kept.network")
-    assert kept.exit_code == 0 and "warning" not in kept.stderr
-    network = gb.Genesis.load("kept.network")
+    kept = run("continue", "a.db", "next.toml")
+    assert kept.exit_code == 0 and "quorum" not in kept.stderr
+    network = gb.Genesis.load("next.network")
     assert network.quorum == "majority" and await trade(network) == 2
+    await trio.Path("last.toml").write_text(f'quorum = "two-thirds"\n{terms}')
+    changed = run("continue", "a.db", "last.toml")
+    assert "the network changes quorum: majority -> two-thirds" in changed.stderr

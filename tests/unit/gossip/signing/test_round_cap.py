@@ -218,7 +218,7 @@ def test_repeated_call_matches_its_order_after_a_continuation_without_that_close
     history, monkeypatch
 ):
     """Until 0.15, a continuation dropped the close that its terms omitted."""
-    monkeypatch.setattr(migration, "with_omitted_terms", lambda terms, *_: terms)
+    monkeypatch.setattr(migration, "completed_terms", lambda terms, *_: terms)
     genesis = gb.Genesis("rounds", [gb.Market("TEA", closes=at(8))])
     cluster = gb.sim.Cluster(genesis, peers=2, witnesses=1, seed=1)
     cluster.run_for(1)
