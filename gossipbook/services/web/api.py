@@ -37,7 +37,7 @@ from gossipbook.services.web.openapi import Operation, document
 from gossipbook.services.web.static import page_routes
 from gossipbook.services.web.streams import EventStream, send_over
 from gossipbook.services.web.subjects import MarketSubject
-from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, has_token
+from gossipbook.services.web.tokens import CHALLENGE, STREAM_PATH, TOKEN_PATH, has_token
 from gossipbook.services.web.writes import FailedAfterSubmit, Writes
 
 
@@ -62,6 +62,7 @@ class Api:
         get, no_query = partial(Operation, "GET"), requests.Strict
         return [
             get("/api/peer", read(reads.status), no_query, responses.Peer),
+            get(TOKEN_PATH, self.token, no_query, responses.Token),
             get("/api/market", read(reads.market), requests.MarketQuery, responses.Market),
             get("/api/available", read(reads.available), requests.AvailableQuery, responses.Funds),
             get("/api/position", read(reads.position), requests.PositionQuery, responses.Positions),
@@ -148,18 +149,23 @@ class Api:
     async def _read(self, operation: Operation, request: Request) -> EventStream | Response:
         if request.method == "HEAD" and operation.path == STREAM_PATH:
             return Response(media_type=EventStream.media_type)
+        if operation.path == TOKEN_PATH:
+            self._require_token(request)
         result = await operation.handler(decode_query(request.query_params, operation.query))
         return result if isinstance(result, EventStream) else JSONResponse(result)
 
     async def _write(self, operation: Operation, request: Request) -> Response:
-        if not has_token(request, self._token):
-            raise HTTPException(
-                401, "writes need the token; send `Authorization: Bearer TOKEN`", CHALLENGE
-            )
+        self._require_token(request)
         arguments = [decode_query(request.query_params, operation.query)]
         if operation.body is not None:
             arguments.append(decode_body(await read_body(request), operation.body))
         return JSONResponse(await operation.handler(*arguments))
+
+    def _require_token(self, request: Request) -> None:
+        if not has_token(request, self._token):
+            raise HTTPException(
+                401, "writes need the token; send `Authorization: Bearer TOKEN`", CHALLENGE
+            )
 
     def _in_peer_thread(
         self, target: object, function: Callable[..., Any]
@@ -176,6 +182,10 @@ class Api:
         return result
 
     # ---------------------------------------------------------------- in the server's thread
+
+    async def token(self, query: requests.Strict) -> Fields:
+        """Check the token without writing anything. A missing or wrong one gets status 401."""
+        return {"valid": True}
 
     async def openapi(self, query: requests.Strict) -> Fields:
         """The OpenAPI document of this API."""

@@ -12,7 +12,7 @@ from gossipbook.services.json_fields import Fields
 from gossipbook.services.web import responses
 from gossipbook.services.web.decoding import MAX_BODY_BYTES, parameters_of, schema_hook
 from gossipbook.services.web.requests import Strict
-from gossipbook.services.web.tokens import STREAM_PATH
+from gossipbook.services.web.tokens import STREAM_PATH, TOKEN_PATH
 
 ERRORS = {
     400: "The request is invalid, or needs finality in a network without witnesses.",
@@ -95,6 +95,7 @@ class _Schemas:
 
 def _describe(operation: Operation, schemas: _Schemas) -> Fields:
     summary, _, details = (getdoc(operation.handler) or "").partition("\n\n")
+    may_be_public = operation.method == "GET" and operation.path != TOKEN_PATH
     described = {
         "operationId": operation.handler.__name__,
         "summary": summary,
@@ -105,7 +106,7 @@ def _describe(operation: Operation, schemas: _Schemas) -> Fields:
         ],
         "responses": _responses(operation, schemas),
         # A read needs the token only if the server is private.
-        "security": [{}, {"token": []}] if operation.method == "GET" else [{"token": []}],
+        "security": [{}, {"token": []}] if may_be_public else [{"token": []}],
     }
     if operation.body is not None:
         described["requestBody"] = {"required": True, "content": schemas.as_json(operation.body)}

@@ -150,6 +150,7 @@ def describe(peer: Peer) -> Fields:
         "entries": peer.entry_count,
         "root": peer.root.hex(),
         "caught_up": peer.caught_up,
+        "awaits_history": inspection.awaits_own_history(peer),
         "obstacle": peer.submit_obstacle,
         "last_client_id": str(client_id) if client_id else None,
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},

@@ -19,6 +19,7 @@ from gossipbook.util.text import lines_of
 CHALLENGE = {"www-authenticate": 'Bearer realm="gossipbook"'}
 """The headers of a response with status 401."""
 STREAM_PATH = "/api/stream"
+TOKEN_PATH = "/api/token"
 SUBPROTOCOL_PREFIX = "token."
 MAX_FILE_BYTES = 65_536  # more than the headers of a request may have
 

@@ -2,6 +2,7 @@
 // older fills in the chosen market, and the open orders of all markets.
 
 import { get } from "./api.js";
+import { noteNumbers } from "./order_text.js";
 import { readTentative } from "./tentative_fills.js";
 
 const PAUSE_MS = 250; // between two requests, however busy the market is
@@ -46,7 +47,7 @@ export class Account {
   constructor(state, redraw) {
     this.#state = state;
     this.position = new Resource(() => get("position", { market: state.market.market }), redraw);
-    this.orders = new Resource(() => get("orders"), redraw);
+    this.orders = new Resource(() => this.#loadOrders(), redraw);
     this.fills = new Resource(() => this.#loadFills(), redraw);
   }
 
@@ -65,6 +66,13 @@ export class Account {
       ? own.some((trade) => trade.final) || final.some(isOwn)
       : own.length || busted.length;
     if (isSnapshot || areFillsStale) this.fills.refresh();
+  }
+
+  async #loadOrders() {
+    const orders = await get("orders");
+    noteNumbers(orders);
+    this.#state.newFills.watch(orders);
+    return orders;
   }
 
   async #loadFills() {

@@ -73,7 +73,8 @@ async function send({ order, market }) {
   const wanted = { side: order.side, quantity, price };
   const warnings = groupingWarnings(quantityField, priceField);
   warnings.push(...(await orderWarnings(wanted, market, change)));
-  if (!(await isConfirmed(`Amend ${numberOf(order)} to ${whatOf(wanted)}?`, warnings))) return null;
+  const question = `Amend ${numberOf(order)} to ${whatOf(wanted)} in ${order.market}?`;
+  if (!(await isConfirmed(question, warnings))) return null;
 
   const amended = await amendOrder(order.id, change);
   if (!amended.refused) return amended;

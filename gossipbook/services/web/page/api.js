@@ -6,10 +6,15 @@ const TIMEOUT_MS = 10_000;
 export const MAX_TRADES = 1000; // in one response
 
 let openedStreams = 0;
+let isRefused = false;
 
 // Return the stored token, which came from the link that the peer printed.
 export function token() {
   return recall("token");
+}
+
+export function wasTokenRefused() {
+  return isRefused;
 }
 
 // A failed request. `status` is 0 if no response came from the peer, and `code` is its error's name.
@@ -59,6 +64,7 @@ export async function request(method, route, { query, body, timeoutMs = TIMEOUT_
   }
   if (response.ok) return fields;
   if (response.status === 401) {
+    isRefused ||= sentToken !== null;
     if (token() === sentToken) remember("token", null);
     throw new RequestError("The peer refused the token of this page.", 401);
   }

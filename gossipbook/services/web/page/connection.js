@@ -1,7 +1,7 @@
 // The stream from the peer, which reconnects whenever it is lost. It is a WebSocket, because event
 // streams count against a browser's six connections per site, and six windows would block orders.
 
-import { get, openStream } from "./api.js";
+import { get, openStream, token } from "./api.js";
 
 const RETRY_MS = 1000;
 const ANSWER_MS = 5000;
@@ -29,6 +29,7 @@ export class Connection {
     const isCurrent = () => attempt === this.#attempt;
     let peer;
     try {
+      if (token()) await checkToken();
       peer = await get("peer", null, ANSWER_MS); // browsers hide why a WebSocket was refused
     } catch (error) {
       if (isCurrent()) this.#retry(error.status === 401 ? "token" : "peer");
@@ -70,5 +71,15 @@ export class Connection {
     this.#failures += 1;
     if (cause) this.onLost(cause);
     if (cause !== "token") this.#timer = setTimeout(() => this.open(), cause ? RETRY_MS : 0);
+  }
+}
+
+// A peer may have restarted with another token. A refusal makes the page forget its own, after which
+// an open network can still be read.
+async function checkToken() {
+  try {
+    await get("token", null, ANSWER_MS);
+  } catch (error) {
+    if (error.status !== 401) throw error;
   }
 }

@@ -6,7 +6,8 @@ import { SHOWN_FILLS } from "./account.js";
 import { downloadFills, downloadTentative, holds } from "./download.js";
 import { grouped } from "./decimals.js";
 import { $, byTime, fill, make, moment, write } from "./elements.js";
-import { nameOf } from "./peers.js";
+import { writeName } from "./names.js";
+import { mayLackOwnOrders } from "./standing.js";
 import { fillsOf } from "./tentative_fills.js";
 
 let download = { isRunning: false, market: null, warnings: [], error: null };
@@ -58,6 +59,8 @@ export function drawFills({ peer, view, fills, account, mayTrade }) {
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
   $("#fills .empty").hidden = !view || shown.length > 0 || !!missing || lacksOlder;
+  const isKnown = !!peer && !mayLackOwnOrders(peer);
+  write($("#fills .empty"), isKnown ? "None in this market" : "Not known yet");
   $("#fills .legend").hidden = !isTentative;
   $("#fills .hint").hidden = !(lacksOlder || (isTentative && fills.length > shown.length));
   $("#download").hidden = !peer;
@@ -85,7 +88,8 @@ function keyOf({ trade_id, side }) {
 
 function createRow() {
   const mark = [make("i", { className: "mark" }), make("span", { className: "unseen" })];
-  return make("tr", {}, make("td"), make("td"), make("td"), make("td", {}, ...mark));
+  const who = make("td", {}, make("span"));
+  return make("tr", {}, make("td"), who, make("td"), make("td", {}, ...mark));
 }
 
 function showRow(row, own, peer) {
@@ -95,7 +99,7 @@ function showRow(row, own, peer) {
   what.className = side;
   write(what, `${side === "buy" ? "bought" : "sold"} ${grouped(quantity)} at ${grouped(price)}`);
   const name = counterparty === peer.peer_id ? "you" : counterparty_name;
-  write(who, nameOf({ name, peer_id: counterparty }));
+  writeName(who.firstChild, { name, peer_id: counterparty });
   who.title = `${who.textContent}\n${counterparty}`;
   write(when, moment(time));
   const tentative = peer.finality ? "not final" : "tentative";

@@ -1,5 +1,7 @@
 // Per-page values in localStorage. If storage is blocked or full, they last only until a reload.
 
+const MAX_ITEMS = 500;
+
 const unsaved = new Map();
 
 // The key includes the path, since a proxy may serve several peers under one origin.
@@ -14,6 +16,20 @@ export function recall(name) {
   } catch {
     return null;
   }
+}
+
+// Return a list that belongs to one peer. Another peer may use the same address later.
+export function recallList(peer, name) {
+  return peer ? JSON.parse(recall(listNameOf(peer, name)) ?? "[]") : [];
+}
+
+// Store the last items of such a list.
+export function rememberList(peer, name, items) {
+  remember(listNameOf(peer, name), items.length ? JSON.stringify(items.slice(-MAX_ITEMS)) : null);
+}
+
+function listNameOf({ network_id, peer_id }, name) {
+  return `${name} ${network_id} ${peer_id}`;
 }
 
 // Store a value; null deletes it.

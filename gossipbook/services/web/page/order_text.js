@@ -22,8 +22,27 @@ export const REASONS = {
   expired: "it expired",
 };
 
-export function numberOf({ number }) {
-  return number ? `#${number}` : "";
+const logsByNumber = new Map(); // of the own orders that this page has seen
+
+export function noteNumbers(orders) {
+  for (const { number, id } of orders)
+    logsByNumber.set(number, (logsByNumber.get(number) ?? new Set()).add(logDigitsOf(id)));
+}
+
+// Two logs of a key can have the same number, as after a lost store. The log then tells them apart,
+// as at the prompt: #1-da87.
+export function numberOf({ number, id }) {
+  if (!number) return "";
+  return logsByNumber.get(number)?.size > 1 ? `#${number}-${logDigitsOf(id)}` : `#${number}`;
+}
+
+// Return the first four hex digits of the id of an order's log. By the wire format, a first log's id
+// is the key. A further log's begins with its tag, which is the entry's number without 18 bits.
+function logDigitsOf(orderId) {
+  const [key, number] = orderId.split("/").slice(-3);
+  if (BigInt(number) < 2n ** 62n) return key.slice(0, 4);
+  const tag = (BigInt(number) >> 18n).toString(16);
+  return tag.slice(-2) + tag.slice(-4, -2); // little-endian
 }
 
 export function whatOf({ side, quantity, price }) {

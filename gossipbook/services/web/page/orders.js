@@ -4,6 +4,7 @@ import { startAmendment } from "./amendment.js";
 import { $, byTime, fill, make, write } from "./elements.js";
 import { isOpen } from "./market_view.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./order_text.js";
+import { mayLackOwnOrders } from "./standing.js";
 import { cancelOrder, cancelOrders } from "./writes.js";
 
 const HOLD_MS = 1500;
@@ -21,7 +22,7 @@ export function setUpOrders(pageState, redrawPage) {
   $("#cancel-all").onclick = () => attempt(() => cancelOrders(state.market.market));
 }
 
-export function drawOrders({ market, view, mayTrade }) {
+export function drawOrders({ peer, market, view, mayTrade }) {
   shown = holdTimer ? inPlace(currentOrders()) : currentOrders();
   fill(list, shown, { key: ({ id }) => id, create: createRow, show: showRow });
   write($("#orders h2"), mayTrade ? "Your orders" : "Orders of this peer");
@@ -29,6 +30,7 @@ export function drawOrders({ market, view, mayTrade }) {
   if (failure?.error?.isOver || isSettled) failure = null; // the list shows what is still open
   write($("#orders .error"), failure?.text ?? "");
   $("#orders .empty").hidden = !view || shown.length > 0;
+  if (view) write($("#orders .empty"), mayLackOwnOrders(peer) ? "Not known yet" : "No open orders");
   const here = shown.filter((order) => isOpen(order) && order.market === market.market);
   $("#cancel-all").hidden = !mayTrade || here.length < 2;
   write($("#cancel-all"), `Cancel all in ${market?.market}`);

@@ -2,8 +2,11 @@
 // Without witnesses, nothing else reveals a partition, so the list also has the unreachable peers.
 
 import { $, clock, fill, make, write } from "./elements.js";
+import { writeName } from "./names.js";
 
 const NEWS = 20;
+// Events that report a state, which a later event ends.
+const PASSING = ["PeerUp", "PeerDown", "CaughtUp", "FellBehind", "FinalityStalled", "FinalityResumed"];
 
 export function drawPeers({ peer: latest, lost: isStale }) {
   const peer = isStale ? null : latest; // its links may have changed since
@@ -19,14 +22,15 @@ export function drawPeers({ peer: latest, lost: isStale }) {
   write($("#agreement"), peer ? agreement(links, lost) : "unknown");
 }
 
-export function addEvent(text) {
+export function addEvent({ event, text }) {
   const news = $("#peers ol");
-  news.prepend(make("li", {}, make("time", {}, clock(Date.now())), ` ${text}`));
+  news.prepend(make("li", { isPassing: PASSING.includes(event) }, make("time", {}, clock(Date.now())), ` ${text}`));
   while (news.children.length > NEWS) news.lastChild.remove();
 }
 
-export function nameOf({ name, peer_id }) {
-  return name ?? peer_id.slice(0, 8);
+// The page misses the events between two connections, so it cannot tell which states have ended.
+export function dropPassingEvents() {
+  for (const item of [...$("#peers ol").children]) if (item.isPassing) item.remove();
 }
 
 function showPeer(item, link) {
@@ -38,18 +42,17 @@ function showPeer(item, link) {
     null: ["unknown", "not compared yet"],
   }[equal];
   mark.className = `root ${kind}`;
-  write(name, nameOf(link));
+  writeName(name, link);
   item.classList.toggle("own", !!link.isOwn);
   write(detail, equal === false ? "differs" : "");
-  item.title = link.isOwn
-    ? `${link.peer_id}\nthis peer`
-    : `${link.peer_id}\n${words}${delay(link)}`;
+  const about = link.isOwn ? "this peer" : `${words}${delay(link)}`;
+  item.title = `${name.textContent}\n${link.peer_id}\n${about}`;
 }
 
 function showUnreachable(item, other) {
   const [mark, name, detail] = item.children;
   mark.className = "root unreachable";
-  write(name, nameOf(other));
+  writeName(name, other);
   write(detail, "cut off");
   item.title = `${other.peer_id}\nhas crashed, or is beyond a partition with a book of its own`;
 }

@@ -2,17 +2,25 @@
 
 import { digitsOf, divide, grouped, isZero } from "./decimals.js";
 import { $, write } from "./elements.js";
+import { mayLackOwnOrders } from "./standing.js";
 
-export function drawPosition({ market, account }) {
+export function drawPosition(state) {
+  const { market, account } = state;
   const { value, error } = account.position;
-  const isKnown = !error && value && value.market === market?.market;
-  const position = isKnown ? value : null;
-  const missing = error ? "unknown" : "…";
+  const isUnknown = !!error || lacksPosition(state);
+  const position = !isUnknown && value?.market === market?.market ? value : null;
+  const missing = isUnknown ? "unknown" : "…";
   write($("#position"), position ? signed(position.quantity) : missing);
   write($("#net-cash"), position ? signed(position.cash) : missing);
   write($("#bought"), position ? traded(position.bought, position.spent, market) : missing);
   write($("#sold"), position ? traded(position.sold, position.received, market) : missing);
   $("#position").title = error?.message ?? "";
+}
+
+// Return whether the position may be empty only because the peer lacks the history of its key.
+export function lacksPosition({ peer, account }) {
+  const { value } = account.position;
+  return !!value && isZero(value.bought) && isZero(value.sold) && mayLackOwnOrders(peer);
 }
 
 // Format value / quantity with up to two more decimals than `price` has.

@@ -30,8 +30,7 @@ export function sweep({ side, price: limit, quantity }, levels) {
 // order's side and of the other, and `last` is the price of the latest trade, if there is one.
 export function priceWarnings(order, { own, opposite, last }, { tick_size }) {
   const { side, price } = order;
-  const swept = sweep(order, opposite);
-  if (order.post_only && swept.worst) return []; // a post-only order that crosses is rejected
+  const swept = sweep(order, order.post_only ? [] : opposite);
   const [bestOwn, bestOpposite] = [own[0]?.[0], opposite[0]?.[0]];
   const isLastNearer = last && !bestOpposite && !(bestOwn && isWorse(side, bestOwn, last));
   const best = isLastNearer ? last : (bestOpposite ?? bestOwn);
@@ -53,7 +52,8 @@ export function priceWarnings(order, { own, opposite, last }, { tick_size }) {
   return [`It would rest in the book at ${grouped(price)}: ${far}, ${grouped(usual)}.`];
 }
 
-// Return the warnings for what would trade or rest beyond the price `bound`, which `far` describes.
+// Return the warnings for what lies beyond the price `bound`, which `far` describes. The limit counts
+// even if the order would not reach it now: after a rollback, the order meets another book.
 function warningsBeyond(bound, far, { order, swept, opposite, tick_size }) {
   const { side, price } = order;
   const { quantity, value, worst, left } = swept;
@@ -65,11 +65,11 @@ function warningsBeyond(bound, far, { order, swept, opposite, tick_size }) {
       `${grouped(quantity)} would trade at once for ${grouped(value)}, at an average price of ` +
         `${averagePrice(value, quantity, tick_size)}.`,
     );
-  if (isZero(left)) return warnings;
-  if (opposite.length === MAX_LEVELS && worst === opposite.at(-1)[0] && (!price || isFar(price)))
+  if (isFar(price))
+    warnings.push(`Its limit is ${grouped(price)}: ${far}. It can end up trading at that price.`);
+  const isBeyondLevels = opposite.length === MAX_LEVELS && worst === opposite.at(-1)[0];
+  if (!price && !isZero(left) && isBeyondLevels)
     warnings.push(`It would take more than ${MAX_LEVELS} price levels, and may trade ${far}.`);
-  else if (!order.time_in_force && isFar(price))
-    warnings.push(`${grouped(left)} would rest in the book at ${grouped(price)}: ${far}.`);
   return warnings;
 }
 

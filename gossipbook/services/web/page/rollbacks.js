@@ -5,26 +5,18 @@
 
 import { LEDGER_TIMEOUT_MS } from "./account.js";
 import { get, MAX_TRADES } from "./api.js";
-import { compare, grouped } from "./decimals.js";
-import { $, fill, make, moment, write } from "./elements.js";
-import { recall, remember } from "./memory.js";
-
-const MAX_STORED = 500;
+import { compare } from "./decimals.js";
+import { recallList, rememberList } from "./memory.js";
 
 export class Rollbacks {
   #state;
   #redraw;
-  #shown = [];
   #missing = new Map(); // by market: the tentative trades that its latest snapshot lacked
   #isChecking = false;
 
   constructor(state, redraw) {
     this.#state = state;
     this.#redraw = redraw;
-    $("#dismiss").onclick = () => {
-      this.#drop("rolled back", this.#shown);
-      redraw();
-    };
   }
 
   get trades() {
@@ -79,21 +71,8 @@ export class Rollbacks {
     this.#isChecking = false;
   }
 
-  draw() {
-    this.#shown = this.trades;
-    $("#rollbacks").hidden = !this.#shown.length;
-    const count = this.#shown.length;
-    const subject = count === 1 ? "A trade of yours was" : `${count} trades of yours were`;
-    write($("#rollbacks h2"), `${subject} rolled back`);
-    fill($("#rollbacks ul"), this.#shown.toReversed(), {
-      key: ({ id, price, quantity }) => `${id} ${price} ${quantity}`,
-      create: () => make("li"),
-      show: (item, { own_side: side, quantity, market, price, time, why }) => {
-        const what = `${grouped(quantity)} ${market} at ${grouped(price)}`;
-        // The reason is unknown if the page was not connected at the time.
-        write(item, `You did not ${side} ${what} (${moment(time)})${why ? `: ${why}` : ""}`);
-      },
-    });
+  dismiss(trades) {
+    this.#drop("rolled back", trades);
   }
 
   // The newest trades are read before the ledger, so that none moves between the two unseen.
@@ -129,22 +108,15 @@ export class Rollbacks {
   }
 
   #load(list) {
-    return this.#state.peer ? JSON.parse(recall(this.#nameOf(list)) ?? "[]") : [];
+    return recallList(this.#state.peer, list);
   }
 
   #save(list, trades) {
-    const text = trades.length ? JSON.stringify(trades.slice(-MAX_STORED)) : null;
-    remember(this.#nameOf(list), text);
-  }
-
-  // Another peer may use the same address later.
-  #nameOf(list) {
-    const { network_id, peer_id } = this.#state.peer;
-    return `${list} ${network_id} ${peer_id}`;
+    rememberList(this.#state.peer, list, trades);
   }
 }
 
-function includes(trades, trade) {
+export function includes(trades, trade) {
   return trades.some((other) => isSame(other, trade));
 }
 

@@ -1,6 +1,6 @@
 // The status line of a peer that responds: whether its prices are current, and become final.
 
-import { nameOf } from "./peers.js";
+import { nameOf } from "./names.js";
 
 const MAX_NAMED = 3;
 const TENTATIVE = "New trades may be rolled back.";
@@ -24,6 +24,11 @@ export function describeStanding(peer) {
   if (present + unlinked >= needed) return ["", false];
   const cause = needed === 1 ? HOST_AWAY : `${present} of ${needed} needed witnesses reachable`;
   return [`Not final: ${cause}. ${TENTATIVE}`, true];
+}
+
+// Return whether the peer has yet to learn what its key has done, so that "none" is no fact.
+export function mayLackOwnOrders({ awaits_history, caught_up, links }) {
+  return awaits_history || (!caught_up && links.length > 0);
 }
 
 // A peer cannot tell a partition from a crash of the others, so it says only that books may differ.

@@ -1,12 +1,12 @@
 // The form for new orders.
 
-import { RequestError } from "./api.js";
+import { RequestError, wasTokenRefused } from "./api.js";
 import { isConfirmed } from "./confirmation.js";
 import { compare, grouped, isZero, multiply } from "./decimals.js";
 import { $, write } from "./elements.js";
 import { fillIn, groupingWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
 import { orderWarnings } from "./order_check.js";
-import { numberOf, stateOf, whatOf } from "./order_text.js";
+import { noteNumbers, numberOf, stateOf, whatOf } from "./order_text.js";
 import { sweep } from "./price_check.js";
 import { whyClosed } from "./terms.js";
 import { failureText, placeOrder } from "./writes.js";
@@ -14,7 +14,7 @@ import { failureText, placeOrder } from "./writes.js";
 const HOW_TO_TRADE =
   "To trade, add #token=TOKEN to this page's address. When the peer started, it printed that " +
   "link, or the file with the token.";
-const AWAITS_CHECK = "nothing can be signed before another peer"; // how that obstacle begins
+const AWAITS_HISTORY = "Orders wait until another peer has reported your earlier ones, if any.";
 const form = $("#ticket form");
 
 let answer = { text: "" }; // the latest result: { text, isBad }, { error } or { order }
@@ -52,7 +52,8 @@ export function drawTicket(state) {
   const { side, kind } = form.elements;
   const closed = whyClosed(market);
   form.hidden = !mayTrade;
-  write($("#send"), closed ?? (side.value === "buy" ? "Buy" : "Sell"));
+  const action = `${side.value === "buy" ? "Buy" : "Sell"} ${market?.market ?? ""}`;
+  write($("#send"), closed ?? action);
   $("#send").className = side.value;
   $("#send").disabled = !peer || !!peer.obstacle || !!closed;
   form.price.disabled = kind.value === "market";
@@ -62,7 +63,8 @@ export function drawTicket(state) {
   if (peer?.obstacle && answer.error?.status === 503 && !answer.error.doubt)
     answer = { text: "Not sent." }; // the obstacle is shown while it lasts
   const { text, isBad } = currentAnswer(state);
-  $("#answer").title = peer?.obstacle ?? "";
+  $("#obstacle").hidden = text !== AWAITS_HISTORY;
+  write($("#obstacle p"), peer?.obstacle ?? "");
   write($("#answer"), text);
   $("#answer").classList.toggle("bad", !!isBad);
 }
@@ -106,23 +108,31 @@ export function leaveRound(last, next) {
   answer = { text: `${last} is over; now trading in ${next}.${unsent}`, isBad: !!unsent };
 }
 
+export function reportUnlisted(symbol) {
+  const text = `The link names the market ${symbol}, which this peer does not have.`;
+  answer = { text, isBad: true };
+}
+
 // Show this order and its state below the form.
 export function report(order) {
+  noteNumbers([order]);
   answer = { order };
 }
 
 function currentAnswer({ peer, view, fills, mayTrade }) {
   const { error } = answer;
-  if (!mayTrade) return { text: error ? `${failureText(error)} ${HOW_TO_TRADE}` : HOW_TO_TRADE };
-  if (peer?.obstacle?.startsWith(AWAITS_CHECK))
-    return { text: "Orders must wait until another peer has confirmed your earlier ones." };
+  if (!mayTrade) {
+    const refusal = wasTokenRefused() && "The peer has refused the token of this page.";
+    return { text: [refusal, error?.doubt, HOW_TO_TRADE].filter(Boolean).join(" ") };
+  }
+  if (peer?.obstacle && peer.awaits_history && !peer.links.length) return { text: AWAITS_HISTORY };
   if (peer?.obstacle) return { text: peer.obstacle };
   if (error) return { text: failureText(error), isBad: !error.isOver || !!error.doubt };
   if (!answer.order) return answer;
   const order = view?.orders.get(answer.order.id) ?? answer.order;
-  const name = [numberOf(order), whatOf(order)].filter(Boolean).join(" ");
+  const name = [numberOf(order), whatOf(order), `in ${order.market}`].filter(Boolean).join(" ");
   // The state of an order in another market would not be kept up to date.
-  if (order.market !== view?.market) return { text: `${name} in ${order.market}` };
+  if (order.market !== view?.market) return { text: name };
   return { text: `${name}: ${stateOf(order, { peer, fills })}`, isBad: order.state === "rejected" };
 }
 

@@ -63,7 +63,7 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         for page in (alice, bob):
             expect(page.locator("#agreement")).to_have_text("3 peers, one book")
             expect(page).to_have_url(re.compile("/$"))  # the token is not left in the address
-            page.keyboard.press("2")
+            page.locator("#market").select_option(MARKUP)
             expect(page.locator("#market")).to_have_value(MARKUP)
             expect(page.locator("#self")).to_contain_text(MARKUP)
             expect(page.locator("img")).to_have_count(0)
@@ -100,12 +100,12 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         bob.clock.set_fixed_time(time() + 3_600)
         bob.reload()
         expect(rolled_back).to_contain_text("rolled back")
-        expect(bob.locator("#rollbacks")).to_contain_text(f"You did not buy 2 {MARKUP} at 100.0")
+        expect(bob.locator("#news")).to_contain_text(f"You did not buy 2 {MARKUP} at 100.0")
         # Alice's cancellation reaches him either before the seal that puts it first, or with it.
         reason = re.compile("an earlier cancellation arrived late|cancellations were delayed")
-        expect(bob.locator("#rollbacks")).to_contain_text(reason)
+        expect(bob.locator("#news")).to_contain_text(reason)
         bob.get_by_role("button", name="Dismiss").click()
-        expect(bob.locator("#rollbacks")).to_be_hidden()
+        expect(bob.locator("#news")).to_be_hidden()
         expect(bob.locator("#bids")).to_contain_text("100.0")  # his order is open again
         expect(bob.locator("#trades tbody tr")).to_have_count(1)
 
@@ -272,7 +272,7 @@ def test_page_shows_that_a_market_is_patient(browser: Browser) -> None:
         hours = page.locator("#hours")
         expect(hours).to_have_text("Open · patient: orders that arrive late count until the halt")
         place(page, "buy", "2", "100")
-        expect(page.locator("#answer")).to_have_text("#1 buy 2 at 100: open")
+        expect(page.locator("#answer")).to_have_text("#1 buy 2 at 100 in W1: open")
         halt = gb.ListMarket(gb.Market("W1", closes=gb.HALTED))
         portal.call(partial(peer.approve, halt, force=True))
         expect(hours).to_have_text("Halted for good")

@@ -51,6 +51,7 @@ MARKETS = [
     gb.Market("TEA", tick_size="0.01", funds=gb.Funds(5_000, 1_000_000)),
     gb.Market("JAM", tick_size="0.001", lot_size="0.5"),
     gb.Market(FORMULA),
+    gb.Market("BUN"),  # B, which starts an order, could select it
 ]
 BATCH = 256
 PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobile": True}
@@ -173,13 +174,32 @@ def test_order_more_than_five_percent_beyond_the_best_price_needs_confirmation(
     place(page, "sell", "3", "1")
     decline(page, "down to 94.99: more than 5 % below the best price, 100.00")
     place(page, "buy", "3", "210.01")  # the book holds only 2
-    decline(page, "1 would rest in the book at 210.01")
-    place(page, "sell", "2", "1")
+    decline(page, "Its limit is 210.01: more than 5 % above the best price, 200.00")
+    place(page, "sell", "2", "95")
     expect(page.locator("#answer")).to_contain_text("filled · average price 97.50")
     place(page, "buy", "3", "210")
     expect(page.get_by_role("alertdialog")).to_contain_text("25 % above the last price, 95.00")
     page.get_by_role("button", name="Send anyway").click()
     expect(page.locator("#answer")).to_contain_text("2 of 3 filled · average price 205.00")
+
+
+def test_far_limit_needs_confirmation_even_if_the_best_price_would_fill_it(
+    shop: Shop, page: Page
+) -> None:
+    shop.place(shop.bob, tea("buy", "18", 5), tea("sell", "22", 5))
+    place(page, "sell", "5", "1")
+    decline(page, "Its limit is 1: more than 5 % below the best price, 18.00")
+    for kind in ("post", "ioc", "limit"):
+        page.get_by_label("Type").select_option(kind)
+        place(page, "buy", "5", "220")
+        decline(page, "Its limit is 220: more than 5 % above the best price, 22.00")
+
+    place(page, "buy", "5", "20")
+    page.get_by_role("button", name="Amend #1").click()
+    page.keyboard.type("210\n")
+    expect(page.get_by_role("alertdialog")).to_contain_text("Amend #1 to buy 5 at 210 in TEA?")
+    decline(page, "Its limit is 210")
+    assert shop.open_orders() == [(5, 20)]
 
 
 def trade_at_50(shop: Shop) -> None:
@@ -192,8 +212,8 @@ def trade_at_50(shop: Shop) -> None:
 def test_price_far_from_the_last_one_needs_confirmation(shop: Shop, page: Page) -> None:
     trade_at_50(shop)
     for side, price, warning in [
-        ("buy", "500", "at 500: more than 5 % above the last price, 50.00"),
-        ("sell", "5", "at 5: more than 5 % below the last price, 50.00"),
+        ("buy", "500", "is 500: more than 5 % above the last price, 50.00"),
+        ("sell", "5", "is 5: more than 5 % below the last price, 50.00"),
         ("buy", "5", "at 5: less than half the last price, 50.00"),
         ("sell", "500", "at 500: more than twice the last price, 50.00"),
     ]:
@@ -202,7 +222,7 @@ def test_price_far_from_the_last_one_needs_confirmation(shop: Shop, page: Page) 
 
     shop.place(shop.bob, tea("buy", "5", 1))  # somebody's slip is no reference
     place(page, "buy", "1", "50")
-    expect(page.locator("#answer")).to_contain_text("buy 1 at 50.00: open")
+    expect(page.locator("#answer")).to_contain_text("buy 1 at 50.00 in TEA: open")
 
     shop.place(shop.bob, tea("sell", "5000", 1))
     page.get_by_label("Type").select_option("market")
@@ -242,10 +262,10 @@ def test_order_that_would_match_an_own_one_needs_confirmation(shop: Shop, page: 
 def test_letter_in_a_number_is_no_shortcut(shop: Shop, page: Page) -> None:
     answer = page.locator("#answer")
     place(page, "buy", "1", "50")
-    expect(answer).to_contain_text("#1 buy 1 at 50.00: open")
+    expect(answer).to_contain_text("#1 buy 1 at 50.00 in TEA: open")
     page.keyboard.press("Enter")
     page.evaluate("new Promise(requestAnimationFrame)")
-    expect(answer).to_contain_text("#1 buy 1 at 50.00: open")
+    expect(answer).to_contain_text("#1 buy 1 at 50.00 in TEA: open")
 
     for quantity in ("2x", "x", "5s", "5 lots", "2m", "10 50"):
         place(page, "buy", quantity, "50")
@@ -256,13 +276,13 @@ def test_letter_in_a_number_is_no_shortcut(shop: Shop, page: Page) -> None:
     expect(answer).to_contain_text("The price “s50x” is not a number")
     place(page, "buy", "-1", "50")
     expect(answer).to_have_text("The quantity must be above 0.")
-    expect(page.locator("#send")).to_have_text("Buy")
+    expect(page.locator("#send")).to_have_text("Buy TEA")
     assert shop.open_orders() == [(1, 50)]
 
     page.get_by_label("Quantity").fill("")
     expect(answer).to_be_empty()
     page.keyboard.type("s2")  # in the empty field, S still begins an order
-    expect(page.locator("#send")).to_have_text("Sell")
+    expect(page.locator("#send")).to_have_text("Sell TEA")
     expect(page.get_by_label("Quantity")).to_have_value("2")
 
 
@@ -283,6 +303,44 @@ def test_point_before_three_digits_needs_confirmation_in_a_german_browser(
         page.keyboard.press("Enter")
         expect(page.locator("#amendment")).to_be_hidden()
         assert shop.open_orders() == [(1, Decimal("1.25"))]
+
+
+# ---------------------------------------------------------------- the market
+
+
+def test_typing_an_order_never_switches_the_market(shop: Shop, page: Page) -> None:
+    quantity, menu = page.get_by_label("Quantity"), page.locator("#market")
+    page.locator("#sides .sell").click()
+    for key in ("2", "0", "Tab", "5", "0"):
+        page.keyboard.press(key)
+    expect(quantity).to_have_value("20")
+    page.get_by_role("button", name="Sell TEA").click()
+    expect(page.locator("#answer")).to_contain_text("#1 sell 20 at 50.00 in TEA: open")
+    page.keyboard.type(".5")
+    expect(quantity).to_have_value(".5")
+
+    menu.focus()  # as after a choice with the mouse
+    page.keyboard.type("3")
+    expect(quantity).to_have_value("3")
+    menu.focus()
+    page.keyboard.type("b2")
+    expect(page.locator("#send")).to_have_text("Buy TEA")
+    expect(quantity).to_have_value("2")
+
+
+def test_page_opens_in_the_market_of_its_link(browser: Browser, shop: Shop) -> None:
+    address, _, token = shop.link.partition("#")
+    with profile(browser, tolerated=(FAILED_REQUEST,)) as context:
+        page = context.new_page()
+        page.goto(f"{address}#market=JAM")
+        expect(page.locator("#notice")).to_contain_text("open the link with its token")
+        page.goto(f"{address}#{token}")
+        expect(page.locator("#send")).to_have_text("Buy JAM")
+
+        page.goto(f"{address}#market=TEA#{token}")
+        expect(page.locator("#send")).to_have_text("Buy TEA")
+        page = window(context, f"{shop.link}&market=RUM")
+        expect(page.locator("#answer")).to_contain_text("RUM, which this peer does not have")
 
 
 # ---------------------------------------------------------------- open orders
@@ -355,7 +413,7 @@ def test_decimal_comma_works_in_an_english_browser(browser: Browser, shop: Shop)
         page.locator("#send").tap()
         expect(page.get_by_role("alertdialog")).to_contain_text("read as 1.250, not as 1 250")
         page.get_by_role("button", name="Send anyway").tap()
-        expect(page.locator("#answer")).to_contain_text("buy 1.5 at 1.250: open")
+        expect(page.locator("#answer")).to_contain_text("buy 1.5 at 1.250 in JAM: open")
 
 
 # ---------------------------------------------------------------- fills
@@ -368,7 +426,7 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     shop.place(shop.bob, *[order("sell", quantity=1)] * 1_001)  # more than a page of the API
     shop.place(shop.alice, order("buy", quantity=1_003), order("sell", quantity=2))
     with pages(browser, shop.link) as (page,):
-        page.keyboard.press("3")
+        page.locator("#market").select_option(FORMULA)
         rows = page.locator("#fills tbody tr.final")
         expect(rows).to_have_count(50)
         expect(rows.locator("td:nth-child(2)")).to_have_text(["you"] * 2 + ["bob"] * 48)
@@ -396,7 +454,7 @@ def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
     shop.portal.call(shop.network.partition, [shop.alice])
     shop.portal.call(shop.alice.submit, jam("buy", "1.250", 1))
     with pages(browser, shop.link, locale="de-DE") as (page,):
-        page.keyboard.press("2")
+        page.locator("#market").select_option("JAM")
         expect(page.locator("#fills tbody tr")).to_have_count(2)
         _, (fill,) = download_fills(page, ";")
         assert (fill["price"], fill["quantity"], fill["value"]) == ("1,250", "1,5", "1,8750")
@@ -441,7 +499,7 @@ def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
         page.locator("#market").select_option("JAM")
     assert "market=TEA" in stream.value.url
     shop.portal.call(shop.network.heal)
-    expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 100.00")
+    expect(page.locator("#news")).to_contain_text("You did not buy 2 TEA at 100.00")
 
 
 @pytest.mark.release
@@ -467,7 +525,7 @@ def test_reopened_page_announces_a_missed_rollback_but_no_old_final_trade(
     shop.portal.call(shop.network.heal)
     shop.portal.call(until, lambda: shop.alice.position("TEA").quantity == 1, "the rollback")
     page.goto(shop.link)
-    expect(page.locator("#rollbacks li")).to_have_text([re.compile("not buy 2 TEA at 100.00")])
+    expect(page.locator("#news li")).to_have_text([re.compile("not buy 2 TEA at 100.00")])
 
 
 # ---------------------------------------------------------------- requests
@@ -490,7 +548,7 @@ def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, 
         page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")  # reconnects
         expect(page.locator("#answer")).to_contain_text("no confirmation. It may have arrived.")
         page.keyboard.press("Enter")
-        expect(page.locator("#answer")).to_contain_text("#1 buy 5 at 10.00: open")
+        expect(page.locator("#answer")).to_contain_text("#1 buy 5 at 10.00 in TEA: open")
 
         page.get_by_role("button", name="Amend #1").click()
         page.get_by_label("Remaining").fill("3")
@@ -528,16 +586,12 @@ def test_messages_about_a_lost_peer_go_when_it_is_back(browser: Browser, shop: S
 def test_message_about_a_refused_token_goes_with_the_right_link(
     browser: Browser, shop: Shop
 ) -> None:
-    def mend_reads(route: Route) -> None:
-        """Or the refusal of a periodic read could hide the form before the order is sent."""
-        headers = route.request.headers
-        if route.request.method == "GET" and "authorization" in headers:
-            headers["authorization"] = f"Bearer {shop.link.partition('#token=')[2]}"
-        route.continue_(headers=headers)
+    def spoil_writes(route: Route) -> None:
+        spoilt = {"authorization": "Bearer wrong"} if route.request.method == "POST" else {}
+        route.continue_(headers=route.request.headers | spoilt)
 
     with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
-        page.route("**/api/**", mend_reads)
-        page.goto(f"{shop.link}x")
+        page.route("**/api/orders", spoil_writes)
         place(page, "buy", "1", "50")
         expect(page.locator("#answer")).to_contain_text("refused the token")
         page.goto(shop.link)
@@ -608,7 +662,7 @@ def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, sh
 
         shop.roll_back_a_purchase(page)
         shop.portal.call(shop.network.heal)
-        expect(page.locator("#rollbacks")).to_be_visible()
+        expect(page.locator("#news")).to_be_visible()
         page.evaluate("document.activeElement.blur()")
         page.route("**/api/peer", lambda route: route.abort())
         page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")  # reconnects
@@ -633,7 +687,7 @@ def test_page_has_no_serious_accessibility_violations(
         page = window(context, shop.link)
         shop.roll_back_a_purchase(page)
         shop.portal.call(shop.network.heal)
-        expect(page.locator("#rollbacks")).to_be_visible()
+        expect(page.locator("#news")).to_be_visible()
         assert serious_violations(page) == []
         assert page.evaluate("document.documentElement.scrollWidth") == page.viewport_size["width"]
 

@@ -124,7 +124,7 @@ def test_rollback_removes_and_announces_a_fill_that_the_stream_never_sent(shop: 
     expect(page.locator("#fills tbody tr")).to_contain_text("bought 2 at 5cat")
 
     shop.portal.call(shop.network.heal)
-    expect(page.locator("#rollbacks")).to_contain_text("You did not buy 2 TEA at 5")
+    expect(page.locator("#news")).to_contain_text("You did not buy 2 TEA at 5")
     expect(page.locator("#fills .empty")).to_be_visible()
 
 
