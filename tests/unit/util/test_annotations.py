@@ -1,14 +1,18 @@
 """Annotations that cannot be evaluated do not break a user's function or class."""
 
 import pickle
+import re
 import sys
 from types import ModuleType
 from typing import get_type_hints
 
 import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
 from support.programs import ROOT
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.experiments import scenario
 from gossipbook.experiments.worlds import simulated
 from gossipbook.experiments.worlds._settings import RunSettings
@@ -76,6 +80,23 @@ def report(cluster: Missing) -> Missing:
 
 def pair(peers: Missing, degree, random) -> Missing:
     return [(0, 1)]
+
+async def program(peer: Missing, unused: "a" | None = None) -> gb.Missing:
+    await peer.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+
+def holds(peers: Missing, unused: "a" | None = None) -> gb.Missing:
+    calls.append(isinstance(peers, list))
+
+def by_name(fixture: Missing, schedule: Missing) -> None:
+    calls.append((fixture, schedule.peers))
+
+def by_attribute(fixture: gb.Missing, schedule: gb.Missing) -> None:
+    by_name(fixture, schedule)
+
+def by_text(fixture, schedule: "a" | None) -> None:
+    by_name(fixture, schedule)
+
+wrapped = logged(by_name)
 """
 GENESIS = gb.Genesis("demo", [gb.Market("TEA")])
 
@@ -142,7 +163,21 @@ def test_class_with_an_unknown_bound_can_be_sent(user):
     assert pickle.loads(bytes.fromhex(loaded.pickled))[0]["<Box>"](None) == {"n": 1}
 
 
+@pytest.mark.parametrize("name", ["by_name", "by_attribute", "by_text", "wrapped"])
+def test_given_schedules_calls_the_users_test(user, name):
+    decorate = testing.given_schedules(st.just(testing.Schedule(2, seed=1)))
+    settings(max_examples=1, database=None)(decorate(getattr(user, name)))(fixture=7)
+    assert user.calls == [(7, 2)]
+
+
+def test_runner_calls_the_users_program_invariant_and_check(user):
+    functions = {"invariant": user.holds, "check": user.holds}
+    testing.run_programs(testing.Schedule(1), GENESIS, {0: user.program}, rest=True, **functions)
+    assert set(user.calls) == {False, True}
+
+
 def test_only_the_helper_reads_the_signature_of_a_users_function():
     sources = (ROOT / "gossipbook").rglob("*.py")
-    readers = {path.name for path in sources if "inspect.signature(" in path.read_text("utf-8")}
-    assert readers == {"annotations.py"}
+    use = re.compile(r"inspect\.signature\(|from inspect import .*\bsignature\b")
+    readers = {path.name for path in sources if use.search(path.read_text("utf-8"))}
+    assert readers == {"annotations.py", "opening.py"}  # the latter reads that of open_peer
