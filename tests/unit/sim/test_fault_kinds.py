@@ -5,6 +5,7 @@ from hypothesis import given, settings
 from support.planted_bugs import find_bug, rate
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.sim.fault_kinds import SIMULATOR_KINDS
 from gossipbook.sim.replaced_faults import refuse_replaced_faults
 from gossipbook.sim.strategies import ScheduleRun, fault_schedules, make_genesis
@@ -75,6 +76,30 @@ def test_impossible_kind_beside_a_possible_one_is_refused():
     test = given(fault_schedules(GENESIS, faults=["crash", "listing"]))(lambda schedule: None)
     with pytest.raises(gb.UsageError, match=r"\['listing'\] are never drawn without witnesses"):
         settings(max_examples=1)(test)()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("omitted", testing.DEFAULT_FAULTS)
+def test_default_kinds_without_one_are_drawn_in_any_network(omitted):
+    faults = [kind for kind in testing.DEFAULT_FAULTS if kind != omitted]
+
+    @settings(max_examples=2, database=None)
+    @testing.given_schedules(
+        testing.schedules(GENESIS, peers=3, faults=faults),
+        testing.schedules(GENESIS, peers=1, witnesses=1, faults=faults),
+        fault_schedules(GENESIS, faults=faults, min_orders=1),
+    )
+    def draw(without_witnesses, alone, simulated):
+        for schedule in without_witnesses, alone, simulated:
+            assert not any(isinstance(fault, testing.Absence) for fault in schedule.faults)
+
+    draw()
+
+
+def test_long_list_of_which_no_kind_can_occur_is_refused():
+    faults = ["partition", "loss", "absence", "membership", "nat", "bandwidth", "latency"]
+    with pytest.raises(gb.UsageError, match="never drawn with peers=1"):
+        testing.schedules(GENESIS, peers=1, faults=faults)
 
 
 class Trusting(gb.sim.Gossiper):
