@@ -237,13 +237,18 @@ def over_tcp(case: Case) -> Case:
     return case._replace(schedule=replace(case.schedule, link=link, steps=steps))
 
 
+def _seed_of(case: Case) -> str:
+    """Return a seed that depends on what a case does, and not on how its steps are marked."""
+    return repr(case).replace(", optional=True", "")
+
+
 def _sometimes_over_tcp(case: Case) -> Case:
-    return over_tcp(case) if Random(f"tcp {case!r}").random() < TCP_SHARE else case
+    return over_tcp(case) if Random(f"tcp {_seed_of(case)}").random() < TCP_SHARE else case
 
 
 def with_rounds(case: Case) -> Case:
     """Add rounds to a case with witnesses. Default funds need a list of members."""
-    random = Random(repr(case))  # Hypothesis would favour the same few plans
+    random = Random(_seed_of(case))  # Hypothesis would favour the same few plans
     return case._replace(rounds=draw_rounds(random, case.schedule), is_open=False)
 
 
@@ -258,14 +263,14 @@ def idle_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=()) -> Case:
     steps = testing.RunFor(IDLE_S * 1_000), *case.schedule.steps
     begins_s = IDLE_S + draw(st.sampled_from((0, 2, 8)))
     case = case._replace(schedule=replace(case.schedule, steps=steps), trading_begins_s=begins_s)
-    return case._replace(rests=Random(repr(case)).random() < 0.5)
+    return case._replace(rests=Random(_seed_of(case)).random() < 0.5)
 
 
 @st.composite
 def long_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=LONG_NETWORKS) -> Case:
     """Draw a case that ends with a long partition and a lasting wrong clock, in either order."""
     case = draw(cases(faults, networks=networks))
-    random, schedule = Random(repr(case)), case.schedule
+    random, schedule = Random(_seed_of(case)), case.schedule
     traders = range(schedule.peers - 1)
     lasting = [
         testing.Partition(tuple(random.sample(traders, random.randint(1, 2)))),
@@ -282,7 +287,7 @@ def long_cases(draw, faults=testing.DEFAULT_FAULTS, *, networks=LONG_NETWORKS) -
 def skewed_cases(draw) -> Case:
     """Draw a case whose faults strike while the clocks of several witnesses are seconds apart."""
     case = draw(cases(SKEWED_FAULTS, networks=SKEWED_NETWORKS))
-    random, schedule = Random(repr(case)), case.schedule
+    random, schedule = Random(_seed_of(case)), case.schedule
     errors_s = random.sample(WITNESS_ERRORS_S, schedule.witnesses)
     steps = [testing.Begin(testing.ClockOffset(*error)) for error in enumerate(errors_s)]
     steps.append(testing.RunFor(ACCEPTING_S * 1_000))
@@ -347,7 +352,7 @@ def patient_cases(draw) -> Case:
     """
     focus = "partition", "crash", "absence", "sleep", "membership", "listing"
     case = draw(cases(networks=PATIENT_NETWORKS) | cases(focus, networks=PATIENT_NETWORKS))
-    random, schedule = Random(repr(case)), case.schedule
+    random, schedule = Random(_seed_of(case)), case.schedule
     market = draw(with_terms(MARKETS[1], peers=schedule.peers, is_open=case.is_open))
     closes = random.choice((None, at(3.5), at(5), at(8), at(14)))
     market = replace(market, closes=closes, patient=True)

@@ -80,13 +80,13 @@ def test_only_correct_peer_among_equivocators_repairs_its_corrupt_book() -> None
     # With no second correct peer, the final checks ran before any roots were compared.
     steps = (
         *(Submit(0, (TEA,)) for _ in range(10)),
-        Begin(Equivocate(1, 2)),
+        Begin(Equivocate(1, 2), optional=True),
         Begin(Leave(1)),
         *(Submit(0, (TEA,)) for _ in range(10)),
         RunFor(2_000),
         Begin(Corrupt(0, "MARKET-0", "book")),
         *(Submit(0, (TEA,)) for _ in range(10)),
-        Begin(Equivocate(2, 2)),
+        Begin(Equivocate(2, 2), optional=True),
     )
     for seed in range(5):
         run = played(*steps, seed=seed)
@@ -159,8 +159,8 @@ def test_held_back_entries_are_applied_once_a_false_clock_sample_expires() -> No
         RunFor(100),
         Submit(0, (CancelNth(0),)),
         Submit(0, (TEA,)),
-        Begin(Equivocate(0, 2)),
-        Begin(Equivocate(1, 2)),
+        Begin(Equivocate(0, 2), optional=True),
+        Begin(Equivocate(1, 2), optional=True),
         Begin(Partition((0, 2))),
         Begin(Join()),
         *[Submit(0, (TEA,)) for _ in range(4)],
@@ -168,7 +168,7 @@ def test_held_back_entries_are_applied_once_a_false_clock_sample_expires() -> No
         *[Submit(0, (TEA,)) for _ in range(3)],
         Begin(ClockOffset(1, -30)),
         Submit(0, (TEA,)),
-        Begin(Equivocate(2, 2)),
+        Begin(Equivocate(2, 2), optional=True),
         RunFor(1_200),
         Submit(0, (TEA,)),
         link=gb.Link(latency=(0.005, 0.05)),
@@ -196,10 +196,10 @@ def test_checker_tolerates_corruption_of_the_last_correct_peer() -> None:
     bid = gb.LimitOrder("MARKET-1", "buy", price=97, quantity=1)
     offer = gb.LimitOrder("MARKET-1", "sell", price=97, quantity=1)
     run = played(
-        Begin(Equivocate(1)),
+        Begin(Equivocate(1), optional=True),
         Submit(0, (bid,)),
         Begin(Corrupt(0, "MARKET-1", "book")),
-        Begin(Equivocate(2)),
+        Begin(Equivocate(2), optional=True),
         Submit(0, (offer, gb.MarketOrder("MARKET-0", "buy", quantity=1))),
         link=gb.sim.Link(latency=(0.005, 0.05)),
     )

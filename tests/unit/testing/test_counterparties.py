@@ -89,7 +89,7 @@ def test_trade_selects_best_prices_first_and_sweeps_to_a_deeper_order(nth, expec
 
 def test_all_pending_trades_are_played_after_the_program_has_returned():
     asks = [limit("sell", price) for price in (11, 12, 13, 14)]
-    peers = run(placing(*asks), *[TradeWithProgram()] * 8)
+    peers = run(placing(*asks), *[TradeWithProgram(optional=True)] * 8)
     assert len(fills(peers[0])) == 4
 
 
@@ -211,7 +211,7 @@ def test_rival_takes_away_a_fill_that_the_program_has_seen(side, witnesses):
 @pytest.mark.parametrize(("rival_percent", "sold"), [(50, 2), (0, 4)])
 def test_only_a_trade_without_a_rival_makes_up_for_a_lost_fill(rival_percent, sold):
     """The program is cut off with the taker, so it sees the fill before the rival."""
-    again = TradeWithProgram(rival_percent=rival_percent)
+    again = TradeWithProgram(rival_percent=rival_percent, optional=True)
     loss = Begin(Partition((0, 1))), TradeWithProgram(rival_percent=50), RunFor(300), End(0)
     peers, steps = [], (RunFor(300), *loss, RunFor(3_000), again, RunFor(500))
     timeline = testing.run_programs(
@@ -263,7 +263,7 @@ OBSTACLES_TO_A_RIVAL = {
 def test_program_gets_the_whole_trade_if_no_rival_is_possible(obstacle):
     orders, terms, before = OBSTACLES_TO_A_RIVAL[obstacle]
     genesis = GENESIS.changed(markets=[gb.Market("ONE", **terms)])
-    steps = *before, TradeWithProgram(rival_percent=100), RunFor(300)
+    steps = *before, TradeWithProgram(rival_percent=100, optional=True), RunFor(300)
     peers = run(placing(*orders), *steps, genesis=genesis)
     assert fills(peers[0]) == [(orders[0].side, orders[0].price, 1)] and fills(peers[2]) == []
 
@@ -284,7 +284,7 @@ def test_race_leaves_an_invalid_command_to_fail_as_usual():
             with pytest.raises(gb.UsageError):
                 await peer.submit(invalid)
 
-    assert run(program, RaceProgram(), allow_idle=True)[0].entry_count == 0
+    assert run(program, RaceProgram(optional=True), allow_idle=True)[0].entry_count == 0
 
 
 def test_submit_moves_to_the_next_counterparty_or_waits_for_one():
@@ -304,7 +304,8 @@ def test_pending_steps_end_before_the_programs_clean_up():
                 await peer.submit([gb.CancelOrder(receipt.order_id), limit("sell")])
                 await trio.sleep(0.5)
 
-    peers = run(maker, TradeWithProgram(), RunFor(500), TradeWithProgram(), RaceProgram())
+    pending = TradeWithProgram(optional=True), RaceProgram(optional=True)
+    peers = run(maker, TradeWithProgram(), RunFor(500), *pending)
     assert fills(peers[0]) == [("buy", 100, 1)]
 
 
@@ -317,12 +318,13 @@ def test_cleanup_after_a_crash_starts_no_race():
             finally:
                 await peer.submit(gb.CancelOrder(receipt.order_id))
 
-    assert fills(run(maker, RaceProgram(), RunFor(300), Begin(Crash(0)))[0]) == []
+    assert fills(run(maker, RaceProgram(optional=True), RunFor(300), Begin(Crash(0)))[0]) == []
 
 
 def test_simulator_plays_submits_at_counterparties_and_has_no_program_to_trade_with():
     orders = SubmitAtCounterparty(4, (limit(), limit(price=7))), RunFor(100)
-    steps = *orders, TradeWithProgram(), RaceProgram(), SubmitAtCounterparty(4, (CancelNth(0),))
+    trades = TradeWithProgram(optional=True), RaceProgram(optional=True)
+    steps = *orders, *trades, SubmitAtCounterparty(4, (CancelNth(0),))
     cluster = run_schedule(schedule_of(*steps, RunFor(100)), GENESIS)
     assert [order.price for order in cluster.peers[1].orders()] == [7]
 
@@ -349,7 +351,7 @@ def test_pending_trade_searches_an_unchanged_book_once(monkeypatch):
     searched = []
     search = "gossipbook.testing.counterparties.resting_orders"
     monkeypatch.setattr(search, lambda peer, _: searched.append(peer) or [])
-    testing.run_programs(schedule_of(TradeWithProgram(), RunFor(2_000)), GENESIS, {})
+    testing.run_programs(schedule_of(TradeWithProgram(optional=True), RunFor(2_000)), GENESIS, {})
     assert len(searched) == len(set(searched)) == 3
 
 
@@ -357,7 +359,8 @@ def test_pending_trade_searches_an_unchanged_book_once(monkeypatch):
 @pytest.mark.parametrize(("new_orders", "bought"), [(False, 0), (True, 1)])
 def test_race_trades_its_share_of_a_new_resting_order_only_if_asked(new_orders, bought):
     bid = gb.LimitOrder("ONE", "buy", price=100, quantity=4)
-    peers = run(placing(bid, after_s=0.1), RaceProgram(percent=25, new_orders=new_orders))
+    race = RaceProgram(percent=25, new_orders=new_orders, optional=True)
+    peers = run(placing(bid, after_s=0.1), race)
     assert peers[0].position("ONE").bought == bought
 
 

@@ -16,7 +16,8 @@ pytestmark = pytest.mark.long
 
 EARLY = "no program will run again"
 FIRST = Begin(testing.Undialable(2)), RunFor(1_000)
-LATER = Begin(Crash(1)), RunFor(500), TradeWithProgram(), End(1), End(0)
+TRADE = TradeWithProgram(optional=True)
+LATER = Begin(Crash(1)), RunFor(500), TRADE, End(1), End(0)
 
 
 async def seller(peer):
@@ -34,7 +35,7 @@ def test_drawn_schedule_keeps_its_trades_and_prints_the_steps_that_repeat_the_ru
 
     with pytest.raises(AssertionError) as early:
         run(DrawnSteps(FIRST + LATER), check=check)
-    played = *FIRST, End(0), TradeWithProgram()
+    played = *FIRST, End(0), TRADE
     with pytest.raises(AssertionError) as repeated:
         run(played, check=check)
     timeline, advice = early.value.__notes__

@@ -110,7 +110,7 @@ def test_restarted_program_begins_at_once_or_after_catching_up(fault):
         seen.append(peer.entry_count)
         await peer.submit(BID, client_id=1, retry=True)
 
-    down = RunFor(2_000), Begin(fault), testing.Submit(1, (BID,))
+    down = RunFor(2_000), Begin(fault, optional=True), testing.Submit(1, (BID,))
     run({0: program}, *down, End(0, catch_up=True), *down, End(1), RunFor(100))
     assert seen == [0, 2, 2]
 

@@ -104,8 +104,9 @@ def test_peers_converge_with_a_program_that_never_stops_trading():
     assert len(peers[0].trades("ONE", final=True)) == peers[2].entry_count > 20
 
 
-def test_scheduled_orders_are_skipped_at_peers_that_run_a_program():
-    steps = Submit(0, (limit(), limit())), Submit(1, (limit(),)), Submit(0, (CancelNth(0),))
+def test_optional_orders_are_skipped_at_peers_that_run_a_program():
+    skipped = Submit(1, (limit(),), optional=True)
+    steps = Submit(0, (limit(), limit())), skipped, Submit(0, (CancelNth(0),))
     peers = converged_peers(schedule_of(*steps), {1: lambda _: trio.sleep(0)}, allow_idle=True)
     assert [len(peer.orders()) for peer in peers] == [1, 0, 0]
 

@@ -81,7 +81,8 @@ async def test_peer_can_stop_in_its_sleep(stop):
 
 
 def test_night_passes_at_once_although_a_step_is_pending():
-    night = Begin(Sleep(0)), Begin(Sleep(1)), TradeWithProgram(), RunFor(8 * 3_600_000), End(1)
+    pending = TradeWithProgram(optional=True)
+    night = Begin(Sleep(0)), Begin(Sleep(1)), pending, RunFor(8 * 3_600_000), End(1)
     timeline = testing.run_programs(testing.Schedule(2, steps=night), GENESIS, {})
     assert timeline.count("falls asleep") == timeline.count("wakes up") == 2
 
