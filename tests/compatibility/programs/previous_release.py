@@ -19,7 +19,14 @@ class Step(NamedTuple):
     """The words of the changelog's newest section that ask for this edit."""
 
 
-STEPS: list[Step] = []
+STEPS: list[Step] = [
+    Step(
+        "docs/guides/testing_finality.md",
+        "TradeWithProgram(counterparty=1, nth=5)",
+        "TradeWithProgram(counterparty=1, nth=5, optional=True)",
+        "add `optional=True` to",
+    ),
+]
 
 MOVED: dict[str, str] = {}
 """Replacements in the release's tests, for the internal names and test helpers that have moved
