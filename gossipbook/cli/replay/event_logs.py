@@ -46,16 +46,16 @@ def _completed(words: WordColumn) -> WordColumn:
 
 
 def _with_actions(table: Table, column: Column) -> Table:
-    """Use an ignored column if it places or cancels orders. Its other words specify nothing."""
+    """Use an ignored column if it places or cancels orders. Its other words are unknown."""
     meanings: dict[str, Traits | None] = {
-        text: qualified_action(text) for text in dict.fromkeys(map(column.text, table.rows))
+        text: {} if is_blank(text) else qualified_action(text) or None
+        for text in dict.fromkeys(map(column.text, table.rows))
     }
     if not any(traits and traits["action"] in ("new", "cancel") for traits in meanings.values()):
         return table
     return table._replace(
         words=[*table.words, WordColumn(column, meanings, {"action"})],
         ignored=[other for other in table.ignored if other != column],
-        partly_read=[column],
     )
 
 

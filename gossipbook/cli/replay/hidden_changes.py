@@ -1,34 +1,29 @@
-"""Refuses a table that may cancel or amend an order in a way that the replay does not apply.
+"""Refuses a table whose rows may cancel or amend an order in a way that the replay does not apply.
 
 That order would trade as if nothing had happened to it. These are the signs:
 
-- A row without an action, and so a new order, has an ignored cell that names a cancel, a rejection
-  or an amendment. Or it repeats an order's id, which finds any code and any language.
-- An ignored status ends a resting order, and no row cancels it.
+- A row without an action, and so a new order, repeats an order's id.
 - A cancel or an amendment finds no order, although the file seems to have it.
+- An amendment changes more than price and quantity, or may write 0 for an unchanged quantity.
 - A later status of an order, which the replay skips, seems to change it.
 
 The signs are guesses, so they never change a replay. Each error says how to remove the doubt.
-``IgnoredCells`` finds the amendments whose new amount is in an ignored column.
 """
 
-import re
 from collections.abc import Sequence
 
-from gossipbook.cli.replay.table_columns import NAMES, Table, id_columns
+from gossipbook.cli.replay.table_columns import Table, id_columns
 from gossipbook.cli.replay.table_numbers import Numbers
-from gossipbook.cli.replay.table_rows import Column, Request, Row, columns_named, spelling
+from gossipbook.cli.replay.table_rows import Column, Request, Row, columns_named
 from gossipbook.cli.replay.table_words import (
     FIX_EVENT_NAMES,
-    FIX_STATUS_NAMES,
+    is_absent,
     is_blank,
-    names_amendment,
-    names_cancel,
+    is_outcome,
     status_action,
 )
 from gossipbook.errors import UsageError
 
-_ORIGINAL_ID = re.compile("orig.*id")  # FIX gives each cancel an id of its own
 _SAY_ACTION = "to say what a row means, write new, cancel or amend in a column 'action'"
 
 
@@ -37,35 +32,13 @@ def refuse_hidden_changes(table: Table, requests: Sequence[Request], numbers: Nu
     by_symbol: dict[str, list[Request]] = {}
     for request in requests:
         by_symbol.setdefault(request.symbol, []).append(request)
-        if request.is_new_by_default:
-            _refuse_marked(table, request.row)
     _refuse_lost_changes(table, requests)
-    ids = id_columns(table)
-    statuses = _ignored_named(table, (*NAMES["status"], *FIX_STATUS_NAMES))
-    events = _ignored_named(table, FIX_EVENT_NAMES)
+    events = [column for column in table.ignored if columns_named([column.head], FIX_EVENT_NAMES)]
     for of_symbol in by_symbol.values():
-        for column in ids:
+        for column in id_columns(table):
             _refuse_repeated_ids(of_symbol, column)
-        _refuse_ended_orders(of_symbol, statuses)
+        _refuse_doubtful_amendments(table, of_symbol, numbers)
         _refuse_changed_statuses(table, of_symbol, events, numbers)
-
-
-def _ignored_named(table: Table, names: Sequence[str]) -> list[Column]:
-    return [column for column in table.ignored if columns_named([column.head], names)]
-
-
-def _refuse_marked(table: Table, row: Row) -> None:
-    for column in (*table.ignored, *table.partly_read):
-        text = column.text(row)
-        if names_cancel(column.head, text):
-            sign = "may mark a cancel or a rejection"
-        elif names_amendment(text):
-            sign = "may mark an amendment"
-        elif column in table.partly_read and not is_blank(text):
-            sign = "is an unknown action"
-        else:
-            continue
-        raise column.error(row, f"{sign}; {_SAY_ACTION}, or remove this column")
 
 
 def _refuse_repeated_ids(requests: Sequence[Request], ids: Column) -> None:
@@ -82,18 +55,32 @@ def _refuse_repeated_ids(requests: Sequence[Request], ids: Column) -> None:
             placed.add(order_id)
 
 
-def _refuse_ended_orders(requests: Sequence[Request], statuses: Sequence[Column]) -> None:
-    """Refuse an order that would rest for ever, although an ignored status says that it ended."""
-    cancelled = {request.id for request in requests if request.action == "cancel"}
-    for row, _, order_id, action, traits in requests:
-        may_rest = traits.get("type") != "market" and traits.get("tif") not in ("ioc", "fok")
-        if action not in ("new", "amend") or not may_rest or order_id in cancelled:
+def _refuse_doubtful_amendments(
+    table: Table, requests: Sequence[Request], numbers: Numbers
+) -> None:
+    """Refuse an amendment to another side or kind of order, or to a new price for no quantity."""
+    placed: dict[str, Request] = {}
+    priced: dict[str, Row] = {}
+    for request in requests:
+        row, _, order_id, action, _ = request
+        if action == "new":
+            placed[order_id], priced[order_id] = request, row
+        if action != "amend":
             continue
-        for column in statuses:
-            if status_action(column.text(row)) == "cancel":
-                raise column.error(
-                    row, "ends an order that no row cancels; add that row, or remove this column"
-                )
+        for column, meanings, _ in table.words:
+            for role, value in (meanings[column.text(row)] or {}).items():
+                is_term = role in ("side", "type", "tif")
+                if is_term and value not in ("limit", "gtc", placed[order_id].traits.get(role)):
+                    problem = "differs from the order, and only its amounts can be amended"
+                    raise column.error(row, f"{problem}; cancel it, and place a new one")
+        if is_blank(table.price.text(row)):
+            continue
+        quantity = table.quantity.text(row)
+        is_zero = is_absent(quantity) and not is_blank(quantity)
+        if is_zero and not numbers.is_equal(table.price, row, priced[order_id]):
+            problem = "may remove the order, or keep its quantity at the new price"
+            raise table.quantity.error(row, f"{problem}; write cancel, or leave the cell empty")
+        priced[order_id] = row
 
 
 def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
@@ -102,7 +89,6 @@ def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
     for row, symbol, order_id, action, _ in requests:
         if action == "new":  # a row without a symbol may mean an order of any
             orders[symbol, order_id] = orders["", order_id] = row
-    originals = [column for column in table.ignored if _ORIGINAL_ID.search(spelling(column.head))]
     for row, symbol, order_id, action, _ in requests:
         if action != "unplaced" or not orders:
             continue
@@ -116,31 +102,32 @@ def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
                 f"{row.where}: this cancel or amendment names no order; write the order's id in a "
                 "column 'id', or remove the row"
             )
-        for column in originals:
-            if column.text(row) and (symbol, column.text(row)) in orders:
-                raise column.error(
-                    row, "may be the order that this row changes; write it in the column of ids"
-                )
 
 
 def _refuse_changed_statuses(
     table: Table, requests: Sequence[Request], events: Sequence[Column], numbers: Numbers
 ) -> None:
-    """Refuse a skipped status that FIX marks as a change, or that is open at another price."""
+    """Refuse a skipped status that FIX marks as a change, or that is open with other amounts."""
     if table.status is None:
         return
-    priced: dict[str, Row] = {}
+    stated: dict[str, dict[Column, Row]] = {}  # the latest row with each amount of an order
     for row, _, order_id, action, _ in requests:
-        has_price = not is_blank(table.price.text(row))
+        amounts = [
+            column for column in (table.price, table.quantity) if not is_blank(column.text(row))
+        ]
+        status = table.status.text(row)
         if action == "cancel":
-            priced.pop(order_id, None)
-        elif action in ("new", "amend") and has_price:
-            priced[order_id] = row
-        elif action == "fill" and order_id in priced:
+            stated.pop(order_id, None)
+        elif action in ("new", "amend"):
+            stated.setdefault(order_id, {}).update(dict.fromkeys(amounts, row))
+        elif action == "fill" and order_id in stated:
             for column in events:
                 if status_action(column.text(row)) in ("amend", "cancel"):
                     raise column.error(row, f"changes the order; write it in column {table.status}")
-            is_open = status_action(table.status.text(row)) == "new"
-            if is_open and has_price and not numbers.is_equal(table.price, row, priced[order_id]):
-                remedy = f"write replaced in column {table.status}, or remove the row"
-                raise table.price.error(row, f"may amend the order; {remedy}")
+            if is_outcome(status):  # a fill explains a smaller quantity
+                stated[order_id].pop(table.quantity, None)
+            for column, before in stated[order_id].items():
+                is_open = status_action(status) == "new" and column in amounts
+                if is_open and not numbers.is_equal(column, row, before):
+                    remedy = f"write replaced in column {table.status}, or remove the row"
+                    raise column.error(row, f"may amend the order; {remedy}")

@@ -1,11 +1,18 @@
-"""An order table gives the reference matcher's trades and books, in any CSV dialect."""
+"""An order table gives the reference matcher's trades and books, in any CSV dialect.
+
+With a further column under an unknown name, it gives those that the column implies, or is refused.
+"""
 
 import csv
+import shlex
+from collections.abc import Callable
 from decimal import Decimal
 from io import StringIO
 from random import Random
+from string import ascii_lowercase
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.matching import NaiveMarket
@@ -19,26 +26,130 @@ from gossipbook.cli.replay.runner import run_case
 AUTHOR = bytes(32)
 MARKETS = gb.Market("SHIB", "0.00000000001", "1000"), gb.Market("BTC", "0.25", "0.00000001")
 TIMES_IN_FORCE = "GTC", "IOC", "FOK", "Post Only"
-HEADS = "Order ID", "Symbol", "Action", "Side", "Type", "TIF", "Price", "Qty", "Note"
+ROWS = 40
+TIME_FORMS: list[Callable[[int], str]] = [
+    lambda second: str(second + 1),
+    lambda second: f"{34_200 + second}.1",
+    lambda second: str(1_772_443_800 + second),
+    lambda second: f"{1_772_443_800 + second}000000000",
+    lambda second: f"09:{second // 60:02}:{second % 60:02}",
+    lambda second: f"2026-03-02T09:{second // 60:02}:{second % 60:02}Z",
+]
+
+Request = tuple[dict[str, Any], Instruction]
+"""A row by its heads, and its meaning. The keys "market" and "seq" are not written."""
+Disguise = Callable[[Random, list[Request], str], list[Request]]
+"""Fills a further column, and returns the rows of the file. It may add to the given requests."""
 
 
 @settings(max_examples=40)
 @given(seed=st.integers(0, 2**32), separator=st.sampled_from(",;\t|"))
 def test_table_matches_reference(seed: int, separator: str) -> None:
     random = Random(seed)
+    requests = draw_requests(random)
+    lines = write_table(random, [row for row, _ in requests], separator).split("\n")
+    assert_matches(replayed(lines), requests)
+
+
+def reorder(random: Random, requests: list[Request], head: str) -> list[Request]:
+    """Write the rows' times, and return the rows in another order."""
+    time = random.choice(TIME_FORMS)
+    for second, (row, _) in enumerate(requests):
+        row[head] = time(second)
+    swap = random.randrange(len(requests) - 1)
+    swapped = [*requests[:swap], requests[swap + 1], requests[swap], *requests[swap + 2 :]]
+    return random.choice([requests[:], requests[::-1], swapped])
+
+
+def expire(random: Random, requests: list[Request], head: str) -> list[Request]:
+    """Give some orders an expiry, at which the reference cancels them."""
+    time, in_file = random.choice(TIME_FORMS), requests[:]
+    for second, (row, _) in reversed(list(enumerate(in_file))):
+        row["Time"] = time(second)
+        if row.get("TIF") == "GTC" and random.random() < 0.2:
+            end = second + random.choice([1, 3, 15, 100])
+            row |= {head: time(end), "TIF": random.choice(["GTD", ""])}
+            if end < len(in_file):
+                before = next(at for at, other in enumerate(requests) if other is in_file[end])
+                cancel = Cancellation(0, target_seq=second, target_index=0)
+                requests.insert(before, ({"market": row["market"]}, cancel))
+    return in_file
+
+
+def move_quantities(random: Random, requests: list[Request], head: str) -> list[Request]:
+    """Write the quantities of amendments and partial cancels in the further column."""
+    absent = random.choice(["", "0"])
+    for row, _ in requests:
+        row[head] = absent
+        if row["Action"] != "new" and "Qty" in row:
+            row |= {head: f"{row.pop('Qty'):f}", "Qty": Decimal(0)}
+    return requests
+
+
+def move_cells(column: str, codes: dict[str, str]) -> Disguise:
+    """Return a function that moves a column under the further head, as words or as codes."""
+
+    def move(random: Random, requests: list[Request], head: str) -> list[Request]:
+        spellings = random.choice([codes, {}])
+        for row, _ in requests:
+            text = row.pop(column, "")
+            row[head] = spellings.get(text, text)
+        return requests
+
+    return move
+
+
+def annotate(random: Random, requests: list[Request], head: str) -> list[Request]:
+    texts = random.choice(
+        [["ann", "Bob Marketer", "Christopher"], ["", "by phone", "see the mail"]]
+    )
+    for row, _ in requests:
+        row[head] = random.choice(texts)
+    return requests
+
+
+DISGUISES: dict[str, Disguise] = {
+    "time": reorder,
+    "expiry": expire,
+    "quantity": move_quantities,
+    "symbol": move_cells("Symbol", {"SHIB": "7203", "BTC": "6758"}),
+    "time in force": move_cells("TIF", {"GTC": "1", "IOC": "3", "FOK": "4", "Post Only": "P"}),
+    "harmless": annotate,
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", DISGUISES)
+def test_table_with_a_further_column_matches_reference_or_is_refused(kind: str) -> None:
+    replay_count = 0
+    for seed in range(25):
+        random = Random(seed)
+        head = "".join(random.choices(ascii_lowercase, k=8))
+        requests = draw_requests(random)
+        in_file = DISGUISES[kind](random, requests, head)
+        lines = write_table(random, [row for row, _ in in_file], ",").split("\n")
+        try:
+            results = replayed(lines)
+        except gb.UsageError as error:
+            assert kind != "harmless", seed
+            if advice := str(error).partition(" pass ")[2]:
+                assert shlex.split(advice) == ["--ignore", head], seed
+        else:
+            assert_matches(results, requests)
+            replay_count += 1
+    assert replay_count or kind not in ("time", "expiry"), "no table with a right result was drawn"
+
+
+def replayed(lines: list[str]) -> list[dict[str, Any]]:
+    return [run_case(case)[0]["table"] for case in read_orders("t", lines)]
+
+
+def assert_matches(results: list[dict[str, Any]], requests: list[Request]) -> None:
+    """Assert that the results are those of the reference. An order's id has its number."""
     references = {market.symbol: NaiveMarket(market) for market in MARKETS}
-    placed: dict[str, list[int]] = {symbol: [] for symbol in references}
-    rows = []
-    for seq in range(40):
-        market = random.choice(MARKETS)
-        row, instruction = draw_row(random, market, seq, placed[market.symbol])
-        references[market.symbol].apply((AUTHOR, seq, 0), instruction)
-        rows.append(row)
-
-    lines = write_table(random, rows, separator).split("\n")
-    results = [run_case(case)[0]["table"] for case in read_orders("t", lines)]
-
-    assert {result["symbol"] for result in results} == {row["Symbol"] for row in rows}
+    for spare_seq, (row, instruction) in enumerate(requests, ROWS):
+        references[row["market"]].apply((AUTHOR, row.get("seq", spare_seq), 0), instruction)
+    assert {result["symbol"] for result in results} == {row["market"] for row, _ in requests}
     for result in results:
         reference = references[result["symbol"]]
         events = [event for events in reference.events for event in events]
@@ -53,20 +164,30 @@ def test_table_matches_reference(seed: int, separator: str) -> None:
             (f"o{order_id.seq}", price, quantity)
             for order_id, _, price, quantity in reference.orders()
         ]
-        assert len(result["rejected"]) == reference.rejections
+        # The cancel at an expiry has no row, and finds a closed order if the table is replayed.
+        expiries = sum(row == {"market": result["symbol"]} for row, _ in requests)
+        assert len(result["rejected"]) == reference.rejections - expiries
 
 
-def draw_row(
-    random: Random, market: gb.Market, seq: int, placed: list[int]
-) -> tuple[dict[str, Any], Instruction]:
+def draw_requests(random: Random) -> list[Request]:
+    placed: dict[str, list[int]] = {market.symbol: [] for market in MARKETS}
+    markets = random.choices(MARKETS, k=ROWS)
+    return [
+        draw_row(random, market, seq, placed[market.symbol]) for seq, market in enumerate(markets)
+    ]
+
+
+def draw_row(random: Random, market: gb.Market, seq: int, placed: list[int]) -> Request:
     """Return a row, and the same request for the reference."""
     ticks, lots, side = random.randint(1, 5), random.randint(1, 6), random.randrange(2)
-    row: dict[str, Any] = {"Symbol": market.symbol}
+    row: dict[str, Any] = {"Symbol": market.symbol, "market": market.symbol, "seq": seq}
     numbers = {"Price": market.ticks_to_price(ticks), "Qty": market.lots_to_quantity(lots)}
     kind = random.choice(["limit"] * 5 + ["market", "cancel", "amend"]) if placed else "limit"
     if kind in ("cancel", "amend"):
         target = random.choice(placed[-5:])
         row |= {"Order ID": f"o{target}", "Action": kind}
+        if kind == "cancel" and random.random() < 0.5:
+            return row | {"Qty": numbers["Qty"]}, Replacement(0, target, 0, 0, 0, reduce_by=lots)
         if kind == "cancel":
             return row, Cancellation(0, target_seq=target, target_index=0)
         given = random.choice([["Price"], ["Qty"], ["Price", "Qty"]])
@@ -85,8 +206,11 @@ def draw_row(
 
 def write_table(random: Random, rows: list[dict[str, Any]], separator: str) -> str:
     text, mark = StringIO(), random.choice(".,")
-    heads = random.sample(HEADS, len(HEADS))
-    writer = csv.DictWriter(text, heads, delimiter=separator, lineterminator="\n")
+    heads = sorted({"Note", "Qty"}.union(*rows) - {"market", "seq"})
+    random.shuffle(heads)
+    writer = csv.DictWriter(
+        text, heads, extrasaction="ignore", delimiter=separator, lineterminator="\n"
+    )
     writer.writeheader()
     for row in rows:
         numbers = {head: f"{row[head]:f}".replace(".", mark) for head in {"Price", "Qty"} & {*row}}

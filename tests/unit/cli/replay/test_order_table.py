@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -66,10 +67,10 @@ def test_report_shows_the_original_id_and_number_of_each_order(replay: Replay) -
 
 @pytest.mark.parametrize("head", ["type", "action"])
 def test_letters_mean_the_same_under_type_and_action(replay: Replay, head: str) -> None:
-    table = head + ",id,side,price,qty\n{0},a,B,10,5\n{1},a,B,10,2\n{0},b,S,10,3\n"
-    for letters, trades in [("LC", []), ("AC", []), ("ND", []), ("AM", ["b a 10 2"])]:
+    table = head + ",id,side,price,qty\n{0},a,B,10,5\n{1},a,B,10,{2}\n{0},b,S,10,3\n"
+    for letters, trades in [("LC5", []), ("AC5", []), ("ND2", []), ("AM2", ["b a 10 2"])]:
         assert replay(table.format(*letters)).rows("trades") == trades
-    ambiguous = replay(table.format(*"LC") + "M,b,S,10,1")
+    ambiguous = replay(table.format(*"LC5") + "M,b,S,10,1")
     assert ambiguous.status == 2 and f"5: column '{head}': 'M'" in ambiguous.stderr
 
 
@@ -142,17 +143,21 @@ def test_order_type_and_time_in_force_are_combined(
 @pytest.mark.parametrize(
     ("head", "first", "second"),
     [
-        ("type", "spot", "margin"),
+        ("type", "spot", "spot"),
         ("type", "trade", "trade"),
         ("type", "sell", "buy"),
-        ("type", "B", "A"),
-        ("type", "C", "P"),
-        ("action", "open", "close"),
-        ("status", "x", "y"),
-        ("order type", "1", "2"),
+        ("Trader", "Christopher", "X"),
+        ("account_id", "4711", "17"),
+        ("Fee (USD)", "0.25", "0.10"),
+        ("comment", "do not cancel", "call at 10:30"),
+        ("Bemerkung", "", "eilig"),
+        ("Bemerkung", "eilig", "wie gestern am Telefon mit Ann besprochen"),
+        ("ref", "x17", "x5"),
+        ("stop price", "0", "0.00"),
+        ("reduce only", "N", "N"),
+        ("Datum", "2.3.2026", "2.3.2026"),
         ("status", "filled", "done"),
         ("symbol", "", ""),
-        ("price", "1", "99"),
     ],
 )
 def test_column_without_effect_is_ignored_and_reported(
@@ -170,7 +175,7 @@ def test_column_without_effect_is_ignored_and_reported(
         ("action", "buy", "kill"),
         ("event", "trade", "pull"),
         ("type", "M", "T"),
-        ("direction", "Sell", "Open Long"),
+        ("direction", "Buy", "Open Long"),
         ("post only", "yes", "maybe"),
         ("status", "open", "killed"),
         ("status", "filled", "void"),
@@ -187,26 +192,34 @@ def test_partly_understood_column_is_refused(
 @pytest.mark.parametrize(
     ("heads", "rows", "error"),
     [
-        ("action", "EVENT_NEW CANCEL_REJECTED", "3: column 'action': 'CANCEL_REJECTED' may mark"),
-        ("action", "EVENT_NEW EVENT_CANCEL_ALL", "3: column 'action': 'EVENT_CANCEL_ALL' may mark"),
-        ("action", "EVENT_NEW EVENT_OTHER", "3: column 'action': 'EVENT_OTHER' is an unknown"),
-        ("note", "EVENT_NEW EVENT_CANCEL", "3: column 'note': 'EVENT_CANCEL' may mark a cancel"),
-        ("note", "x amended", "3: column 'note': 'amended' may mark an amendment"),
-        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may mark"),
-        ("is_canceled", "0 TRUE", "3: column 'is_canceled': 'TRUE' may mark"),
-        ("action,x", "new,Removed ,Removed", "3: column 'x': 'Removed' may mark"),
-        ("execType", "0 4", "3: column 'execType': 'cancelled' may mark"),
+        ("action", "EVENT_NEW CANCEL_REJECTED", "3: column 'action': 'CANCEL_REJECTED' is unk"),
+        ("action", "EVENT_NEW EVENT_CANCEL_ALL", "3: column 'action': 'EVENT_CANCEL_ALL' is unk"),
+        ("action", "EVENT_NEW EVENT_OTHER", "3: column 'action': 'EVENT_OTHER' is unknown"),
+        ("note", "EVENT_NEW EVENT_CANCEL", "3: column 'note': 'EVENT_CANCEL' may be a cancel"),
+        ("note", "x amended", "3: column 'note': 'amended' may be a cancel or an"),
+        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may be a cancel"),
+        ("is_canceled", "0 TRUE", "3: column 'is_canceled': 'TRUE' may be a flag"),
+        ("action,x", "new, ,Removed", "3: column 'x': 'Removed' may be a cancel"),
+        ("execType", "0 4", "3: column 'execType': 'cancelled' may be a cancel"),
         ("id", "a a", "3: column 'id': 'a' repeats"),
         ("id,art", "a,neu a,storno", "3: column 'id': 'a' repeats"),
         ("id,seq,code", "a,1,1 b,2,1 a,3,3", "4: column 'id': 'a' repeats"),
         ("id,OrderHash,code", "1,a,1 2,a,3", "3: column 'OrderHash': 'a' repeats"),
-        ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' ends an order"),
+        ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' may be the end"),
         ("ordStatus,status", "CANCELED,new NEW,new", "2: column 'ordStatus': 'CANCELED' may"),
-        ("ordStatus,action", "4,new 0,new", "2: column 'ordStatus': 'cancelled' ends"),
-        ("ordStatus,event", "CANCELED,EVENT_NEW", "2: column 'ordStatus': 'CANCELED' ends"),
+        ("ordStatus,action", "4,new 0,new", "2: column 'ordStatus': 'cancelled' may be the end"),
+        (
+            "ordStatus,event",
+            "CANCELED,EVENT_NEW",
+            "2: column 'ordStatus': 'CANCELED' may be the end",
+        ),
         ("ordStatus", "CANCELED SUSPENDED", "3: column 'ordStatus': 'SUSPENDED' is unknown"),
         ("id,ordStatus", "a,0 a,9", "3: column 'ordStatus': '9' is unknown"),
         ("id,ordStatus,execType", "a,0,0 a,1,5", "3: column 'execType': 'replaced' changes"),
+        ("id,action,x", "a,new, a,cancel,CancelRejected", "3: column 'x': 'CancelRejected' may"),
+        ("id,action,new id", "a1,new, a1,amend,a2 a2,cancel,", "3: column 'new id': 'a2' may be"),
+        ("id,replaces", "a1, a2,a1", "3: column 'replaces': 'a1' may be an order"),
+        ("id,action,tif", "a,new, a,amend,ioc", "3: column 'tif': 'ioc' differs from the order"),
         ("id,action", "a,new ,cancel", "3: this cancel or amendment names no order"),
         ("id,action", "a,cancel a,new", "2: this row cancels or amends 'a' before line 3"),
         ("id,status", "a,cancelled a,new", "2: this row cancels or amends 'a' before line 3"),
@@ -228,34 +241,40 @@ def test_open_status_at_another_price_is_refused(replay: Replay) -> None:
     assert "t.csv:3: column 'price': '9' may amend the order" in replay(table.format(9)).stderr
 
 
+def test_open_status_with_another_quantity_is_refused_unless_a_fill_explains_it(
+    replay: Replay,
+) -> None:
+    table = "id,side,price,qty,status\na,buy,10,5,open\n{}a,buy,10,2,open"
+    assert "t.csv:3: column 'qty': '2' may amend the order" in replay(table.format("")).stderr
+    assert replay(table.format("a,buy,10,3,partial\n")).status == 0
+
+
 def test_cancel_in_another_symbol_or_of_a_whole_order_is_only_skipped(replay: Replay) -> None:
     assert replay(bids("id,action,sym", "a,cancel,Y a,new,X")).rows("bids") == ["a 10 1"]
     assert replay(bids("status", "new cancelled")).rows("bids") == ["line 2 10 1"]
 
 
-@pytest.mark.parametrize("cell", ["Removed", "decrement_and_cancel", "Cancela", "Rejected", "1"])
-@pytest.mark.parametrize("head", ["liquidity", "cancelled", "client order id"])
-def test_own_action_of_a_row_decides_whatever_an_ignored_cell_says(
-    replay: Replay, head: str, cell: str
-) -> None:
+@pytest.mark.parametrize("cell", ["Removed", "Rejected", "1", "IOC", "yes"])
+def test_option_ignores_whatever_a_column_says(replay: Replay, cell: str) -> None:
     rows = ["a,new,sell,10,5", "b,new,sell,11,1", "a,amend,,,3", "b,cancel,,,", "c,new,buy,11,4"]
-    table = f"id,action,side,price,qty,{head}\n" + "".join(f"{row},{cell}\n" for row in rows)
-    outcome = replay(table)
+    table = "id,action,side,price,qty,my cell\n" + "".join(f"{row},{cell}\n" for row in rows)
+    assert replay(table).status == 2
+    outcome = replay(table, "--ignore", "My Cell")
+    assert "ignored columns: 'my cell'" in outcome.stderr
     assert (outcome.rows("trades"), outcome.rows("bids")) == (["c a 10 3"], ["c 11 1"])
 
 
 @pytest.mark.parametrize(
     ("heads", "rows", "resting"),
     [
-        ("id,action,seq,why", "a,new,7,x a,cancel,3,cancelled", 0),
+        ("id,action,why", "a,new,mine a,cancel,cancelled", 0),
         ("id,action,status", "a,new,cancelled a,cancel,cancelled", 0),
         ("id,action,x", "a,new, a,amend,OrderCancelReplace", 1),
         ("action,tif,status", "new,ioc,expired", 0),
         ("id,type,trader", "a,limit,ann a,cancel,ann a,limit,bob", 1),
         ("id,action,trader", "a,new,ann a,new,bob", 1),
-        ("id,status,x", "a,new, a,replaced,cancelled", 1),
         ("lasts,stp,hash", "GoodTillCancel,CANCEL_NEWEST,aGFzaDcXlaGFzaDE1aGFzaDE=", 1),
-        ("cancelled,cancel_on_disconnect", "false,true", 1),
+        ("cancelled,cancel_on_disconnect", "false,false", 1),
     ],
 )
 def test_ignored_column_that_hides_no_cancel_is_only_listed(
@@ -289,7 +308,7 @@ def test_status_overrides_the_cancel_of_an_event_log(replay: Replay) -> None:
 
 
 def test_invalid_amendment_in_an_event_log_is_refused(replay: Replay) -> None:
-    rows = "a,EVENT_NEW,limit,buy,10,2\na,EVENT_UPDATE,stop,buy,?,1"
+    rows = "a,EVENT_NEW,limit,buy,10,2\na,EVENT_UPDATE,limit,buy,?,1"
     outcome = replay(f"id,action,type,side,price,qty\n{rows}")
     assert outcome.status == 2 and "t.csv:3: column 'price': '?'" in outcome.stderr
 
@@ -530,37 +549,54 @@ def ignored_cells(outcome: Outcome) -> list[str]:
     return [f"{lines} {column}" for lines, column in found]
 
 
+def test_price_of_a_market_order_is_named(replay: Replay) -> None:
+    assert ignored_cells(replay("side,type,price,qty\nbuy,market,7,1\nbuy,market,,1")) == [
+        "2 price"
+    ]
+
+
 @pytest.mark.parametrize(
-    ("rows", "named"),
+    ("rows", "asks"),
     [
-        ("cancel,a,sell,limit,gtc,no,7.250,30.0", []),
-        ("cancel,a,,,,,n/a,", []),
-        ("cancel,a,,,,,,3", ["3 qty"]),
-        ("cancel,a,,,,,8,all", ["3 price", "3 qty"]),
-        ("cancel,a,buy,market,ioc,,,", ["3 side", "3 type", "3 tif"]),
-        ("cancel,a,left,,,yes,,", ["3 side", "3 post"]),
-        ("amend,a,sell,limit,day,,8,20\ncancel,a,,,,,8,20", []),
-        ("amend,a,,,,,,20\ncancel,a,,,,,7.25,30", ["4 qty"]),
-        ("amend,a,buy,stop,fok,,8,", ["3 side", "3 type", "3 tif"]),
-        ("new,b,buy,market,ioc,no,,1\nnew,c,buy,market,,no,,1", []),
-        ("new,b,buy,market,gtc,,7,1", ["3 price", "3 tif"]),
-        ("new,b,buy,sell limit,,,7,1", ["3 type"]),
-        ("new,b,buy,limit,gtc,yes,7,1\ncancel,b,buy,limit,gtc,yes,7,1", []),
-        ("new,b,buy,limit,,yes,7,1\namend,b,,,,no,6,", ["4 post"]),
+        ("a,cancel,,,3", ["a 10 7", "b 10 1"]),
+        ("a,cancel,,,3 a,cancel,,,2.5", ["a 10 4.5", "b 10 1.0"]),
+        ("a,cancel,,,3 a,cancel,,,7", ["b 10 1"]),
+        ("a,cancel,,,3 a,cancel,,,10", ["b 10 1"]),
+        ("a,cancel,,,0", ["b 10 1"]),
+        ("a,cancel,,,all", ["b 10 1"]),
+        ("a,delete,,,3", ["b 10 1"]),
+        ("a,amend,,,3 a,cancel,,,3", ["b 10 1"]),
+        ("c,new,buy,10,4 a,cancel,,,2", ["a 10 4", "b 10 1"]),
+        ("c,new,buy,10,7 a,fill,,,7 a,cancel,,,3", ["b 10 1"]),
     ],
 )
-def test_cell_without_effect_is_named_unless_it_repeats_its_order(
-    replay: Replay, rows: str, named: list[str]
+def test_cancel_removes_its_quantity_and_keeps_the_priority_of_the_rest(
+    replay: Replay, rows: str, asks: list[str]
 ) -> None:
-    top = "action,id,side,type,tif,post only,price,qty\nnew,a,sell,limit,gtc,no,7.25,30\n"
-    assert ignored_cells(replay(top + rows)) == named
+    assert replay(changes(rows)).rows("asks") == asks
 
 
-def test_every_partial_cancel_is_named_and_still_removes_the_whole_order(replay: Replay) -> None:
-    rows = "".join(f"new,{order},sell,7,30\ncancel,{order},sell,7,3\n" for order in range(12))
-    outcome = replay("action,id,side,price,qty\n" + rows)
-    assert ignored_cells(outcome) == [", ".join(map(str, range(3, 26, 2))) + " qty"]
-    assert outcome.rows("asks") == []
+@pytest.mark.parametrize(
+    ("rows", "error"),
+    [
+        ("a,fill,,,7 a,cancel,,,3", "5: column 'qty': '3' may cancel a part of the order, or all"),
+        ("a,cancel,,,half", "4: column 'qty': 'half' is not a number"),
+        ("a,amend,,11,0", "4: column 'qty': '0' may remove the order, or keep its quantity"),
+        ("a,amend,,0,4", "4: column 'price': '0' is not above zero"),
+        ("a,amend,buy,9,4", "4: column 'side': 'buy' differs from the order"),
+    ],
+)
+def test_ambiguous_cancel_or_amendment_is_refused(replay: Replay, rows: str, error: str) -> None:
+    outcome = replay(changes(rows))
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+
+
+def changes(rows: str) -> str:
+    """Return a table with two asks at one price, and further rows that are separated by spaces."""
+    return "\n".join(
+        ["id,action,side,price,qty", "a,new,sell,10,10", "b,new,sell,10,1", *rows.split()]
+    )
 
 
 def test_status_of_a_traded_order_is_named_in_its_first_row(replay: Replay) -> None:
@@ -604,50 +640,121 @@ def test_invalid_amendment_by_fix_status_is_refused(replay: Replay) -> None:
 
 
 @pytest.mark.parametrize(
-    ("heads", "rows", "is_named"),
+    ("heads", "rows", "error"),
     [
-        ("Item", "TEA JAM", True),
-        ("Item", "7203 6758 7203", True),
-        ("Item", "1 2 3", False),
-        ("Item", "TEA TEA", False),
-        ("Item", "09:30 09:30 09:31", False),
-        ("Item,symbol", "ann,TEA bob,TEA", False),
-        ("order_ref", "a b", False),
-        ("ordStatus", "0 4 0", False),
+        ("Item", "TEA JAM", "3: column 'Item': 'JAM' may be an instrument"),
+        ("Item", "7203 7203 9984", "2: column 'Item': '7203' may be a time, a code"),
+        ("t", "30 20 10", "2: column 't': '30' may be a time"),
+        ("time_ms", "1000 3000 2000", "2: column 'time_ms': '1000' may be a time"),
+        ("epoch", "1767000020 1767000030 1767000010", "2: column 'epoch': '1767000020' may be"),
+        ("bis", "2026-03-02T10:00 2026-03-02T11:00 2026-03-02T09:00", "2: column 'bis': '2026-03"),
+        ("von,bis", "9:30,9:33 9:31,9:32", "2: column 'von': '9:30' may be the row's time"),
+        ("time,fine", "9:30,9:30:02 9:30,9:30:01", "2: column 'fine': '9:30:02' may be the row's"),
+        ("note", "- 2026-03-02", "3: column 'note': '2026-03-02' may be the row's time or an"),
+        ("lifetime", "60s 60s", "2: column 'lifetime': '60s' may be"),
+        ("trigger", "0 $9.50", "3: column 'trigger': '$9.50' may be"),
+        ("comment", "- IOC", "3: column 'comment': 'IOC' may be an order type"),
+        ("how", "day day", "2: column 'how': 'day' may be an order type or a time in force"),
+        ("how", "StopLoss -", "2: column 'how': 'StopLoss' may be an order type"),
+        ("maker", "N Y", "3: column 'maker': 'Y' may be a flag"),
+        ("id,action,neu", "a,new,0 a,amend,4 a,amend,5", "3: column 'neu': '4' may be a new amo"),
+        ("id,action,neu", "a,new,10 a,amend,11 a,amend,12", "2: column 'neu': '10' may be"),
+        ("id,action,part", "a,new, a,cancel,0.5", "3: column 'part': '0.5' may be a new amount"),
     ],
 )
-def test_ignored_column_that_may_have_symbols_warns_of_one_book(
-    replay: Replay, heads: str, rows: str, is_named: bool
+def test_column_that_could_change_the_result_is_refused_until_its_option_is_given(
+    replay: Replay, heads: str, rows: str, error: str
 ) -> None:
     outcome = replay(bids(heads, rows))
-    assert len(outcome.reports) == 1
-    warning = "t.csv: all rows share one book; if column 'Item' has symbols, name it 'symbol'"
-    assert re.findall(".*one book.*", outcome.stderr) == ([warning] if is_named else [])
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+    assert replay(bids(heads, rows), *advised_options(outcome)).status == 0
+
+
+def advised_options(outcome: Outcome) -> list[str]:
+    return shlex.split(outcome.stderr.rpartition(" pass ")[2])
+
+
+def test_error_has_the_options_for_all_doubtful_columns(replay: Replay) -> None:
+    table = bids("trader,ann's code", "ann,7,yes")
+    options = advised_options(replay(table))
+    assert options == ["--ignore", "ann's code", "--ignore", "6"]
+    assert replay(table, *options).rows("bids") == ["line 2 10 1"]
 
 
 @pytest.mark.parametrize(
-    ("head", "first_cell", "amendment", "kept"),
+    ("heads", "rows"),
     [
-        ("new_price", "", "30,2,20", ["price"]),
-        ("new_price", "30", ",1,20", ["price"]),
-        ("NewQty", "0", "30.0,2,1", ["quantity"]),
-        ("neu", "", "30,2,20", ["price or quantity"]),
-        ("new_price", "", "20,2,20", []),
-        ("new_price", "", "30,1,30", []),
-        ("old_price", "", "20,2,30", []),
-        ("updated", "1000", "30,1,1001", []),
-        ("note", "", "30,1,too large", []),
+        ("", "0 1 2"),
+        ("time_ms", "1000 1000 1001"),
+        ("time,seq", "9:32,5 9:31,8 9:30,9"),
+        ("time,seq", "9:32,9 9:31,8 9:30,5"),
+        ("Item,symbol", "ann,TEA bob,TEA ann,TEA"),
+        ("time,sent", "9:30,9:29 9:31,9:20 9:32,9:32"),
     ],
 )
-def test_amendment_with_a_new_amount_in_an_ignored_column_is_refused(
-    replay: Replay, head: str, first_cell: str, amendment: str, kept: list[str]
+def test_counter_label_or_earlier_time_needs_no_option(
+    replay: Replay, heads: str, rows: str
 ) -> None:
+    assert len(replay(bids(heads, rows)).rows("bids")) == 3
+
+
+def test_option_also_leaves_out_a_column_that_would_be_read(replay: Replay) -> None:
+    table = "\n".join(timed("time", "9:32", "9:31", "9:30"))
+    assert replay(table, "--ignore", "time").rows("trades") == ["C A 10 5"]
+
+
+def test_option_that_can_ignore_nothing_is_refused(replay: Replay) -> None:
+    for text, column, error in [
+        (bids("x", "1"), "y", "--ignore 'y' names no column"),
+        (bids("x", "1"), "price", "--ignore leaves no column 'price'"),
+        (MESSAGES, "1", "--ignore is for tables of orders"),
+        ('{"op": "case", "name": "x"}', "1", "--ignore is for tables of orders"),
+    ]:
+        outcome = replay(text, "--ignore", column)
+        assert outcome.status == 2 and error in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("heads", "first", "second", "column"),
+    [
+        ("time,tif,x", "9:30,gtd,9:35", "9:35,gtc,", "x"),
+        ("time,tif,x", "9:30,gtd,9:36", "9:35,gtc,", None),
+        ("time,x", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:36Z,0", "x"),
+        ("time,x", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:34Z,0", None),
+        ("date,time,x", "3/13/26,9:30,3/13/26", "3/14/26,9:00,", "x"),
+        ("date,time,x", "3/13/26,9:30,3/13/26", "3/13/26,16:00,", None),
+        ("time,tif", "9:30,gtd", "9:31,", "tif"),
+        ("time,tif", "2026-03-02T23:00+01:00,day", "2026-03-03T00:30+01:00,", "tif"),
+        ("time,tif", "2026-03-02 09:30,day", "2026-03-02 16:00,", None),
+        ("time,tif", "1772443800000,day", "1772530200000,", "tif"),
+        ("time,tif", "1772443800000,day", "1772443900000,", None),
+        ("day,tif", "1,day", "2,", "tif"),
+    ],
+)
+def test_order_that_is_open_after_a_possible_expiry_is_refused(
+    replay: Replay, heads: str, first: str, second: str, column: str | None
+) -> None:
+    table = f"id,side,price,qty,{heads}\na,sell,10,1,{first}\nb,buy,10,1,{second}"
+    outcome = replay(table)
+    if column:
+        assert (outcome.status, outcome.reports) == (2, [])
+        assert f"t.csv:2: column '{column}'" in outcome.stderr
+        assert "may end the order before line 3" in outcome.stderr
+        outcome = replay(table, *advised_options(outcome))
+    assert outcome.rows("trades") == ["b a 10 1"]
+
+
+def test_expiry_of_a_filled_or_cancelled_order_needs_no_option(replay: Replay) -> None:
     outcome = replay(
-        f"action,id,side,price,qty,{head}\nnew,1,sell,30,2,{first_cell}\namend,1,sell,{amendment}\n"
+        "time,id,action,side,price,qty,tif,until\n"
+        "2026-03-02 09:30,a,new,sell,10,1,gtd,2026-03-02 09:35\n"
+        "2026-03-02 09:31,b,new,sell,11,1,day,\n"
+        "2026-03-02 09:32,c,new,buy,10,1,day,\n"
+        "2026-03-02 16:00,b,cancel\n"
+        "2026-03-03 09:30,d,new,buy,11,1,day,\n"
     )
-    assert outcome.status == (2 if kept else 0)
-    error = f"t.csv:3: column '{head}': .* may be the amendment's new (.*); write"
-    assert re.findall(error, outcome.stderr) == kept
+    assert (outcome.rows("trades"), outcome.rows("bids")) == (["c a 10 1"], ["d 11 1"])
 
 
 # ---------------------------------------------------------------- times
@@ -665,7 +772,7 @@ RELATIVE_TIMES = [
     "Time|11:59 AM|12:01 PM|1:00 PM",
     "time|09:30:00.000000001|09:30:00.000000002|09:30:00.00000001",
     "timestamp|999|1000|1000,5",
-    "expire_time;updated_at;created_at|3;3;1|2;2;2|1;1;3",
+    "expire_time;updated_at;created_at|16:00;9:30;9:30|16:00;9:31;9:31|16:00;9:32;9:32",
 ]
 """Without a date, times that rise and fall may have begun anew."""
 
@@ -675,11 +782,12 @@ RELATIVE_TIMES = [
     [
         *RELATIVE_TIMES,
         "ts|1772443800000000001|1772443800000000002|1772443800000000003",
+        "exchange_timestamp_ns|1772443800000000001|1772443800000000002|1772443800000000003",
         "time|2026-03-02T10:30+01:00|2026-03-02 09:31Z|2026-03-02T04:32:00-05:00",
         "time|2026-10-25T02:01Z|2026-10-25T02:40Z|2026-10-25T02:59Z",
         "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
         "Date(UTC)|12/31/2025 9:00 PM|1/2/2026 9:00 AM|1/13/2026 8:00 AM",
-        "Zeit|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
+        "placed|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
         "date;time|31/01/26;16:00|01/02/26;09:00|01/02/26;09:01",
         "time|Mar 2, 2026 09:30 EST|1-Apr-2026 09:30 EST|1 April 2026 09:31 EST",
     ],
@@ -714,9 +822,9 @@ def test_equal_times_of_each_symbol_are_reversed_with_the_file(replay: Replay) -
 
 def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> None:
     head = "id,action,side,price,qty,created_at"
-    rows = ["a,new,sell,10,5,1", "b,new,buy,10,2,2", "a,cancel,,,,1"]
+    rows = ["a,new,sell,10,5,9:01", "b,new,buy,10,2,9:02", "a,cancel,,,,9:01"]
     assert replay("\n".join([head, *rows])).rows("trades") == ["b a 10 2"]
-    updated = [f"{row},{time}" for time, row in enumerate(rows, 1)]
+    updated = [f"{row},9:0{time}" for time, row in enumerate(rows, 1)]
     assert replay("\n".join([f"{head},updated_at", *updated[::-1]])).rows("trades") == ["b a 10 2"]
 
 
@@ -731,7 +839,7 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
         ("date|02/03/2026|03/02/2026|04/04/2026", "3: column 'date': '03/02/2026' may begin"),
         ("date|26-02-26|26-02-27|26-03-02", "4: column 'date': '26-03-02' may begin with the year"),
         ("date|25-11-15|25-12-15|26-01-15", "4: column 'date': '26-01-15' may begin with the year"),
-        ("Datum;Zeit|2.3.26;16:00|3.3.26;11:00|4.3.26;9:30", "2: column 'Zeit': '16:00' is not"),
+        ("Datum;Zeit|2.3.26;16:00|3.3.26;11:00|4.3.26;9:30", "4: column 'Datum': '4.3.26' may"),
         ("time|23:59|23:59:30|00:01", "4: column 'time': '00:01' may belong to another day"),
         ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
         ("round;time|1;5|1;40|2;9", "4: column 'time': '9' may belong to another day, round"),
@@ -754,8 +862,13 @@ def test_one_step_back_does_not_reverse_rows_with_equal_times(replay: Replay) ->
     assert outcome.status == 2 and "oldest or newest first; sort the file" in outcome.stderr
 
 
-def test_duration_is_not_taken_for_a_time(replay: Replay) -> None:
-    assert replay("\n".join(timed("lifetime", "60", "45", "30"))).rows("trades") == ["C A 10 5"]
+@pytest.mark.parametrize("head", ["epoch", "created", "t"])
+@pytest.mark.parametrize("unit", ["", ".5", "000", "000000000"])
+def test_falling_times_since_1970_are_followed_under_any_name(
+    replay: Replay, head: str, unit: str
+) -> None:
+    top, *rows = timed(head, *(f"177244380{second}{unit}" for second in range(3)))
+    assert replay("\n".join([top, *rows[::-1]])).rows("trades") == ["C A 10 5"]
 
 
 def test_row_without_a_time_keeps_its_place_in_a_sorted_file(replay: Replay) -> None:
@@ -763,5 +876,7 @@ def test_row_without_a_time_keeps_its_place_in_a_sorted_file(replay: Replay) -> 
 
 
 def test_lobster_file_with_the_newest_message_first_is_refused(replay: Replay) -> None:
+    headed = ["t,type,id,size,price,direction", *MESSAGES.split()[::-1]]
+    assert "t.csv:3: column 't': '1.0' is before" in replay("\n".join(headed)).stderr
     outcome = replay("\n".join(MESSAGES.split()[::-1]))
     assert outcome.status == 2 and "t.csv:2: column 'time': '1.0' is before" in outcome.stderr
