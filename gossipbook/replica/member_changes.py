@@ -12,9 +12,8 @@ from gossipbook.replica.requested import Requestable
 class Admit(Requestable):
     """Admit a key as a member, and optionally as a witness.
 
-    If ``witness`` is None, the key becomes a witness in two cases: the network is open to all keys,
-    or every member in its genesis is a witness. That includes a network that a sole member founded,
-    and later changes of the membership do not affect it. Pass ``witness=False`` for a plain member.
+    In a closed group, the key gets a vote only with ``witness=True``. In an open network, every key
+    may trade already, so it becomes a witness by default.
     """
 
     key: PeerId

@@ -195,6 +195,9 @@ async def test_removal_warns_of_open_invitations(autojump_clock):
         _, warning, listed = await ann.desk.output("remove bob")
         assert "`revoke all`" in warning and "invitation 1 is for 5 guests" in listed
         assert is_refused(await ann.ask(2, secret), "the witnesses have removed it")
+        await ann.ask(10, secret, "fay")
+        _, ended = await ann.desk.output("remove fay")
+        assert ended == "invitation 1 has ended; `invite` makes a new one"
 
 
 ENDED = "since a member who used it was removed"

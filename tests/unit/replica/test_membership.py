@@ -35,7 +35,7 @@ def club(*witnesses: PeerId, quorum: str = "two-thirds") -> Membership:
 
 def approved(change: MemberChange, *by: PeerId) -> list[tuple[PeerId, bytes]]:
     """Return approvals of a change by these witnesses. ``Admit`` defaults to a witness."""
-    data = encode_change(change, Genesis("club", MARKETS, FOUR, witnesses=FOUR))
+    data = encode_change(change, Genesis("open", MARKETS, witnesses=FOUR))
     return [(witness, data) for witness in by]
 
 
@@ -177,11 +177,11 @@ def test_changes_of_different_keys_may_be_approved_in_any_order(
     assert sorted(removed) == sorted(also_removed)
 
 
-def test_default_role_of_an_admitted_key_depends_on_the_genesis() -> None:
+def test_admitted_key_is_a_witness_by_default_only_in_an_open_network() -> None:
     some_witnesses = Genesis("some", MARKETS, FOUR, witnesses=[A])
     everybody_writes = Genesis("open", MARKETS, witnesses=[A])
     for genesis, is_witness in (
-        (Genesis("all", MARKETS, FOUR, witnesses=FOUR), True),
+        (Genesis("all", MARKETS, FOUR, witnesses=FOUR), False),
         (some_witnesses, False),
         (everybody_writes, True),
     ):

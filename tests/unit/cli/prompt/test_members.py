@@ -42,20 +42,18 @@ async def test_key_is_admitted_after_quorum_of_approvals() -> None:
         linked(ALICE, BOB, CAROL, network=network) as (alice, bob, carol),
         desk(DAVE, transport=network.transport("dave"), bootstrap=["alice"]) as dave,
     ):
-        admit = f"admit {DAVE_KEY}"
+        admit = f"admit {DAVE_KEY} witness"
         assert await alice.output(admit) == [
-            f"approved; 2 more needed, by witnesses who type `{admit} witness`"
+            f"approved; 2 more needed, by witnesses who type `{admit}`"
         ]
         await trio.sleep(1)
-        assert bob.notice_texts("members") == [
-            f"alice approves `{admit} witness request 1`; 2 more needed"
-        ]
+        assert bob.notice_texts("members") == [f"alice approves `{admit} request 1`; 2 more needed"]
         assert (await bob.do(admit)).fields["done"] is False
         listed = await alice.do("members")
-        expected = f"`{admit} witness`: approved by alice, bob; 1 more needed"
+        expected = f"`{admit}`: approved by alice, bob; 1 more needed"
         assert listed.lines[-1].text == expected
         assert listed.fields["changes"][0]["missing"] == 1
-        assert await carol.output("admit ca93ac17") == ["approved, and done"]
+        assert await carol.output("admit ca93ac17 witness") == ["approved, and done"]
         await dave.do("wait equal")
         assert "this peer may trade and votes on what is final from now on" in dave.notice_texts(
             "members"
@@ -104,7 +102,7 @@ async def test_replace_key_swaps_lost_key_for_new_one() -> None:
         ("admit dave", "unknown member 'dave'; write a name (alice, bob, carol), or the 64"),
         ("admit ca93ac17", "unknown member 'ca93ac17'"),
         (f"admit {'00' * 32}", "unknown member"),
-        ("admit bob", "to admit 8139770e as a witness would change nothing"),
+        ("admit bob", "to admit 8139770e would change nothing"),
         (f"remove {DAVE_KEY}", "would change nothing; `members` (Peer.membership) lists"),
         (f"replace-key {DAVE_KEY} bob", "would change nothing"),
         ("replace-key bob", "Missing argument 'NEW'"),
@@ -153,14 +151,13 @@ async def test_admission_that_would_stall_points_to_no_witness() -> None:
     )
     async with desk(ALICE, genesis) as alice:
         with pytest.raises(gb.UsageError, match=r"`no-witness` \(witness=False\)") as caught:
-            await alice.do(f"admit {DAVE_KEY}")
+            await alice.do(f"admit {DAVE_KEY} witness")
         assert "force" not in str(caught.value)
-        assert await alice.output(f"admit {DAVE_KEY} no-witness") == ["approved, and done"]
+        assert await alice.output(f"admit {DAVE_KEY}") == ["approved, and done"]
         with pytest.raises(gb.UsageError, match="add `force`") as caught:
-            await alice.do(f"admit {DAVE_KEY}")  # a promotion, which no-witness cannot make
+            await alice.do(f"admit {DAVE_KEY} witness")  # a promotion
         assert "no-witness" not in str(caught.value)
-        with pytest.raises(gb.UsageError, match="as a witness"):  # the genesis sets the default
-            await alice.do(f"admit {BOB.peer_id.hex()}")
+        assert alice.peer.membership.witnesses == (ALICE.peer_id,)
 
 
 async def test_refusal_of_a_forced_admission_says_how_to_agree_to_it() -> None:
@@ -168,7 +165,7 @@ async def test_refusal_of_a_forced_admission_says_how_to_agree_to_it() -> None:
         "majority", MARKETS, members=MEMBERS, witnesses=MEMBERS.values(), quorum="majority"
     )
     async with linked(ALICE, BOB, genesis=genesis) as (alice, bob):
-        hint = (await alice.do(f"admit {DAVE_KEY} force")).fields["change"]
+        hint = (await alice.do(f"admit {DAVE_KEY} witness force")).fields["change"]
         await trio.sleep(1)
         with pytest.raises(gb.UsageError, match="to agree to the pending one, add `force`"):
             await bob.do(hint)

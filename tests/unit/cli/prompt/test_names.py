@@ -164,7 +164,7 @@ async def test_name_that_cannot_be_shared_says_why() -> None:
 async def test_hint_for_other_witnesses_has_no_local_name() -> None:
     async with linked(ALICE, BOB, CAROL) as (alice, _, _):
         alice.peer.names[ERIN] = "erin"
-        assert (await alice.do("admit erin")).fields["change"] == f"admit {ERIN.hex()} witness"
+        assert (await alice.do("admit erin")).fields["change"] == f"admit {ERIN.hex()} no-witness"
 
 
 async def test_successor_of_a_removed_key_keeps_the_name_but_gets_no_funds() -> None:
