@@ -437,7 +437,7 @@ def left_early(tmp_path_factory):
 def test_bill_or_period_that_a_stopped_member_may_lack_fails(left_early, options):
     result = run("trades", left_early[1], *options.split())
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "other peers may have later trades; start its peer" in result.stderr
+    assert "other peers may have later trades; export while its peer runs" in result.stderr
     assert run("trades", left_early[0], *options.split()).exit_code == 0, "a sole witness has all"
 
 
@@ -479,6 +479,27 @@ def test_bill_from_the_backup_of_a_sole_witness_fails(store, tmp_path):
     assert run("backup", store, tmp_path / "monday").exit_code == 0
     assert run("trades", tmp_path / "monday" / "me.db", "--net").exit_code == 1
     assert run("trades", store, "--net").stderr == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("start", [{"rejoin": True}, {"bootstrap": ["bob"]}])
+def test_sole_witness_that_has_stopped_before_recovering_gives_no_bill(tmp_path, start):
+    store, transport = tmp_path / "lost.db", gb.MemoryNetwork().transport("alice")
+
+    async def main():
+        async with gb.open_peer(CO_OP, keypair(1), store=store, transport=transport, **start):
+            await trio.sleep(5)
+
+    in_virtual_time(main)
+    result = run("trades", store, "--net")
+    assert (result.exit_code, result.stdout) == (1, "")
+
+
+@pytest.mark.long
+def test_sole_witness_gives_its_bill_right_after_a_continuation(store, tmp_path):
+    copy, bill = copy_store(store, tmp_path / "copy"), run("trades", store, "--net")
+    gb.continue_network(copy, tmp_path / "next.network")
+    assert nets(run("trades", copy, "--net")) == nets(bill)
 
 
 async def export_while_running(store, *options):
