@@ -57,9 +57,12 @@ def unchanged(path: Path) -> Iterator[None]:
     before = _version(path)
     try:
         yield
-    finally:
-        if _version(path) != before:
-            raise FileChanged(path)
+    except Exception:  # but no interruption, since the caller would begin again
+        if _version(path) == before:
+            raise
+        raise FileChanged(path) from None
+    if _version(path) != before:
+        raise FileChanged(path)
 
 
 @contextmanager

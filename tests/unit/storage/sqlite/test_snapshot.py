@@ -78,6 +78,17 @@ def test_read_in_place_is_void_if_the_file_changes(tmp_path):
 
 
 @pytest.mark.parametrize(
+    ("error", "raised"),
+    [(gb.StoreError, snapshot.FileChanged), (KeyboardInterrupt, KeyboardInterrupt)],
+)
+def test_change_voids_an_error_of_the_read_but_no_interruption(tmp_path, error, raised):
+    filled(path := tmp_path / "peer.db")
+    with pytest.raises(raised), snapshot.unchanged(path):
+        os.utime(path, (1, 1))
+        raise error
+
+
+@pytest.mark.parametrize(
     ("starts_first", "lengths"), [(True, [2]), (False, [2, 3])], ids=["before", "during"]
 )
 def test_read_succeeds_whenever_the_peer_starts(tmp_path, monkeypatch, starts_first, lengths):
