@@ -78,7 +78,7 @@ WRITERS = {
     "network": save_network,
     "key": lambda: KEYPAIR.save("me.key"),
     "key of a folder": lambda: MemberFolder(Path.cwd()).load_or_create_key(),
-    "cursors": lambda: save_cursors(Path("cursors"), Cursors("00", [], {}, {})),
+    "cursors": lambda: save_cursors(Path("cursors"), Cursors("00", [], False, {}, {})),
     "names": lambda: write_names("me.db", GENESIS.names),
     "store": trade,
     "repair": repair_store,
@@ -103,6 +103,15 @@ def test_writing_leaves_similar_names_alone_and_no_draft(write, tmp_path, monkey
     write()
     assert [file for file in neighbours if not file.exists() or file.read_bytes() != CONTENT] == []
     assert list(tmp_path.glob("*gossipbook-draft*")) == []
+
+
+@pytest.mark.parametrize("suffix", [".lock", "-wal", "-shm", "-journal"])
+def test_start_refuses_a_key_with_the_name_of_a_working_file(suffix, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    KEYPAIR.save(f"me.db{suffix}")
+    with pytest.raises(gb.StoreError, match=f"A key file is never overwritten.*me.db{suffix}"):
+        trade()
+    assert gb.Keypair.load(f"me.db{suffix}").peer_id == KEYPAIR.peer_id
 
 
 def test_no_other_module_renames_files():

@@ -49,7 +49,7 @@ from gossipbook.storage.sqlite.files import (
 from gossipbook.storage.sqlite.ledger_salvage import PAGE_BYTES, salvage_blocks
 from gossipbook.storage.sqlite.snapshot import temporary_copy
 from gossipbook.storage.sqlite.worker import Worker
-from gossipbook.util.disk import draft_path, is_scratch, sync_descriptor, sync_folder
+from gossipbook.util.disk import copy_access, draft_path, is_scratch, sync_descriptor, sync_folder
 
 APPLICATION_ID = 0x67626C31
 LEDGER_VERSION = 1
@@ -178,7 +178,7 @@ class LedgerFile:
     def _put(
         self, blocks: Sequence[LedgerBlock], drop_before_ms: int, connection: sqlite3.Connection
     ) -> None:
-        _write(connection, blocks, drop_before_ms)
+        _write(connection, self.path, blocks, drop_before_ms)
         # A commit is durable once the journal's deletion is. SQLite would not sync that if nothing
         # has changed, as when a write is repeated after a crash or after this very sync has failed.
         sync_folder(self.path.parent)
@@ -275,7 +275,7 @@ class LedgerFile:
             remove(fresh)
             with closing(_connect(fresh)) as connection:
                 connection.executescript(SCHEMA)
-                _write(connection, blocks, 0)
+                _write(connection, fresh, blocks, 0)
             rename(fresh, self.path)
         except sqlite3.Error, OSError:
             with suppress(OSError):
@@ -339,12 +339,13 @@ _INSERT = (
 
 
 def _write(
-    connection: sqlite3.Connection, blocks: Iterable[LedgerBlock], drop_before_ms: int
+    connection: sqlite3.Connection, path: Path, blocks: Iterable[LedgerBlock], drop_before_ms: int
 ) -> None:
     connection.execute("BEGIN IMMEDIATE")
     connection.executemany(_INSERT, blocks)
     if drop_before_ms:
         connection.execute("DELETE FROM blocks WHERE time_ms < ?", (drop_before_ms,))
+    copy_access(path, _journal_of(path))  # SQLite copies only the mode, and a crash leaves the file
     connection.execute("COMMIT")
 
 

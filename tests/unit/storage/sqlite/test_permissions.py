@@ -1,6 +1,7 @@
 """Every file of a store is created private, and one that is replaced keeps its permissions."""
 
 import os
+import sqlite3
 from contextlib import closing
 
 import pytest
@@ -61,13 +62,31 @@ def test_repair_keeps_the_acl(path):
     assert acl_of(path) == AUDITOR_READS
 
 
-def test_write_ahead_log_gets_the_acl_of_its_store(path):
+@pytest.mark.parametrize("journal_mode", ["WAL", "DELETE"], ids=["stopped", "backup"])
+def test_write_ahead_log_gets_the_acl_of_its_store(path, journal_mode):
     """With the mode alone, the store's group could read the log, and the auditor could not."""
     filled(path)
+    with closing(sqlite3.connect(path)) as connection:
+        connection.execute(f"PRAGMA journal_mode = {journal_mode}")
     let_auditor_read(path)
     with closing(LogFile(path, GENESIS, OWNER)) as file:
         file.load()
         assert acl_of(f"{path}-wal") == AUDITOR_READS
+
+
+def test_journal_has_the_acl_of_its_ledger_before_a_crash_could_need_it(path):
+    acls = {}
+    with closing(LedgerFile(path)) as ledger:
+        ledger.create()
+        let_auditor_read(path)
+
+        def note_acl(statement):
+            if statement == "COMMIT":
+                acls[statement] = acl_of(f"{path}-journal")
+
+        ledger._open().set_trace_callback(note_acl)
+        ledger.put([BLOCK])
+    assert acls == {"COMMIT": AUDITOR_READS}
 
 
 @either_mode
