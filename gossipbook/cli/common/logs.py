@@ -20,7 +20,7 @@ import gossipbook as gb
 from gossipbook.cli.common.output import SHORT_ID, printable
 from gossipbook.identity import short
 from gossipbook.peer.event_log import IS_EVENT
-from gossipbook.util.disk import refuse_key_file
+from gossipbook.util.disk import refuse_irreplaceable
 from gossipbook.util.printing import print_to_stderr
 
 BUILT_IN = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName", IS_EVENT})
@@ -34,7 +34,7 @@ def configure(level: str, *, as_json: bool, file: str | None) -> None:
     """
     try:
         if file is not None:
-            refuse_key_file(file)
+            refuse_irreplaceable(file)
         handler = ToStderr() if file is None else ToFile(file, encoding="utf-8")
     except OSError as error:
         raise gb.UsageError(

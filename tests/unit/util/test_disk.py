@@ -2,7 +2,9 @@
 
 import errno
 import os
+import sqlite3
 import stat
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -250,3 +252,12 @@ def test_key_file_is_never_replaced_however_it_was_saved(tmp_path, encoding, nam
     with pytest.raises(OSError, match="A key file is never overwritten"):
         write_file(tmp_path / name, "new", replace=True)
     gb.Keypair.load(key)
+
+
+def test_database_is_never_replaced(tmp_path):
+    with closing(sqlite3.connect(store := tmp_path / "ann.db")) as connection:
+        connection.execute("CREATE TABLE entries (id)")
+    before = store.read_bytes()
+    with pytest.raises(OSError, match="A database is never overwritten"):
+        write_file(store, "new", replace=True)
+    assert store.read_bytes() == before
