@@ -58,6 +58,7 @@ def scenarios() -> Iterator[bytes]:
     yield false_request_to_slow_down()
     yield offers_that_cease()
     yield from further_logs()
+    yield budgets_filled_differently()
     yield old_copy_after_a_clean_stop()
     yield fork_while_a_vote_awaits_its_write()
 
@@ -74,6 +75,18 @@ def further_logs() -> Iterator[bytes]:
         for seq, date in ((0, 2), (1, 0), (0, 0)):
             one_run, many_logs = (0, 1, 0, 0), (1, seq, 0, date, 1)
             yield opening(kind, pace) + step("send_entries", *one_run, *many_logs, 0)
+
+
+def budgets_filled_differently() -> bytes:
+    """Return a script in which each side holds back other logs of one key, until the end of time.
+    Neither has room for those of the other, so their frontiers never become equal.
+    """
+    script = opening(Kind(0), FURTHER_SEEDS[0] | Pace.ALL)
+    for side, first_log in (("A", 0), ("B", 2)):
+        one_run, many_logs = (0, 1, 0, 0), (1, 0, first_log, 2, 1)
+        script += step("link_attacker", 0, 2, side=side)
+        script += step("send_entries", *one_run, *many_logs, 0, side=side)
+    return script
 
 
 def old_copy_after_a_clean_stop() -> bytes:

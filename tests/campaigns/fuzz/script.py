@@ -39,7 +39,8 @@ from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
-from gossipbook.log.ids import located
+from gossipbook.log.ids import LogId, key_of_log, located
+from gossipbook.replica.replica import Replica
 from gossipbook.sim.checkers import check_books, check_replay
 
 A_KEY, B_KEY = Keypair.from_seed(b"\x01" * 32), Keypair.from_seed(b"\x02" * 32)
@@ -151,6 +152,10 @@ STEPS = (
 EQUAL_WITHIN_US = 40_000_000
 HOP_US = 1_000
 MAX_PASSES = 4_000
+
+BUDGET_LOGS = 16
+BUDGET_BYTES = 4 << 20
+"""The documented budget of a key's held-back entries."""
 
 
 def play(data: bytes) -> Harness:
@@ -547,7 +552,7 @@ class Script:
             if not side.may_fork:
                 check_own_log(side)
         a, b = (side.replica for side in harness.sides.values())
-        if a.delivery.held_ids() == b.delivery.held_ids():
+        if _applied_lengths(a) == _applied_lengths(b):
             assert a.book_root() == b.book_root(), "equal logs, unequal books"
 
     def _converge(self) -> None:
@@ -616,8 +621,15 @@ class Script:
                 side.start()
 
     def _have_equal_logs(self) -> bool:
-        a, b = self.harness.sides.values()
-        return a.protocol.replica.frontier.root() == b.protocol.replica.frontier.root()
+        """Return whether the logs are equal, apart from entries that a side may refuse for now."""
+        a, b = (side.replica for side in self.harness.sides.values())
+        if a.frontier.root() == b.frontier.root():
+            return True
+        differing = {head.author for head in {*a.frontier.heads()} ^ {*b.frontier.heads()}}
+        return all(
+            _may_refuse_rest(author, ours=a, theirs=b) or _may_refuse_rest(author, ours=b, theirs=a)
+            for author in differing
+        )
 
     def _is_final(self) -> bool:
         """Return whether both sides have sealed every entry that is not future-dated.
@@ -640,6 +652,26 @@ class Script:
             f"{len(side.links)} links"
             for side in self.harness.sides.values()
         )
+
+
+def _may_refuse_rest(author: LogId, *, ours: Replica, theirs: Replica) -> bool:
+    """Return whether our log is a prefix of theirs, the rest of which is held back, and its key has
+    used up its budget here (``docs/design/replication.md``).
+    """
+    head, longer = ours.head(author), theirs.head(author)
+    if head.length >= longer.length or head.forked_at != longer.forked_at:
+        return False
+    is_prefix = head.length == 0 or theirs.logs[author].id_at(head.length - 1) == head.head_id
+    if not is_prefix or theirs.delivery.applied_length(author) > head.length:
+        return False
+    holding = [log for log in ours.delivery.held_authors if key_of_log(log) == key_of_log(author)]
+    lacks_place = author not in holding and len(holding) >= BUDGET_LOGS
+    return lacks_place or sum(map(ours.delivery.held_bytes, holding)) >= BUDGET_BYTES
+
+
+def _applied_lengths(replica: Replica) -> dict[LogId, int]:
+    lengths = {author: replica.delivery.applied_length(author) for author in replica.logs}
+    return {author: length for author, length in lengths.items() if length}
 
 
 def check_readers(side: Side) -> None:
