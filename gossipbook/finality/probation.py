@@ -11,8 +11,11 @@ and whose claims would make him wait. So her connection becomes a link only afte
      | <------------------------------------------- greeting - |  and his witnesses have signed it
 
 The chain serves if the witnesses have changed, or if Cat has pruned all her seals. Bob's requests
-depend on nothing that he holds, and no other component sees the connection. With the proof, Cat
-has the rights of an unknown key (``overlay/access.py``) until Bob has fetched her admission.
+depend on nothing that he holds, and no other component sees the connection.
+
+A seal names no holder, so a removed member can show one under any new key. The proof therefore
+only makes Cat a *prover* (``overlay/access.py``), from which Bob may fetch. Until he has her
+admission, he sends her nothing but requests, and her link neither delays nor ends his catching up.
 
 A key that answers without a proof is refused in the handshake for a while, as is every unknown key
 at a peer that is in touch with its witnesses. The refusal tells the key's user what is wrong.
@@ -25,12 +28,17 @@ from gossipbook.errors import RemoteError
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.consensus.messages import GetSeals, Seals
 from gossipbook.finality.overlay.access import WitnessAccess
-from gossipbook.finality.sync.state_sync import GetHandovers, Handovers
-from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.finality.sync.state_sync import GetChunk, GetHandovers, Handovers
+from gossipbook.gossip.anti_entropy import Compare, GetHeads
 from gossipbook.gossip.codec import Codec
+from gossipbook.gossip.fetching import GetEntries
+from gossipbook.gossip.forks import GetIds
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import LinkId, LinkUp, Received
-from gossipbook.gossip.overlay.peering import Peering
+from gossipbook.gossip.framework.outbox import Message
+from gossipbook.gossip.overlay.peering import Goodbye, Peering
+from gossipbook.gossip.overlay.pings import Ping, Pong
+from gossipbook.gossip.signing.head_check import YourHead
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
 from gossipbook.util.limits import drop_oldest
@@ -53,6 +61,11 @@ removed member infers its removal (``overlay/exclusion.py``).
 """
 
 MAX_REFUSED = 1_024
+
+REQUESTS = frozenset({Compare, GetHeads, GetEntries, GetIds, GetSeals, GetHandovers, GetChunk})
+SENT_TO_PROVERS = REQUESTS | {Ping, Pong, YourHead, Goodbye}
+
+ONLY_PROVERS = "no link to a known member is left"
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -150,6 +163,7 @@ class Probation(FinalityComponent):
                 is_proven = False
                 candidate.awaited.clear()
             if is_proven:
+                self._outbox.withholds = self._is_withheld
                 self._access.on_later_seal_proven(candidate.up.peer_id)
                 self.end(received.link)
             elif not candidate.awaited:
@@ -186,3 +200,15 @@ class Probation(FinalityComponent):
             if certificate.number > sealed.number:
                 return certificate.is_certified(self._replica.genesis, sealed.membership.witnesses)
         return False
+
+    # ---------------------------------------------------------------- after the proof
+
+    def has_only_provers(self) -> bool:
+        """Return whether this peer has links, but none that could tell it that it is up to date."""
+        keys = self._peering.by_peer
+        return bool(keys) and all(map(self._access.is_prover, keys))
+
+    def _is_withheld(self, link_id: LinkId, message: Message) -> bool:
+        link = self._peering.links.get(link_id)
+        is_to_prover = link is not None and self._access.is_prover(link.peer_id)
+        return is_to_prover and type(message) not in SENT_TO_PROVERS

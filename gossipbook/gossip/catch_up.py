@@ -213,7 +213,9 @@ class CatchUp(Component):
         defaults_us = self._defaults_us.get(link.peer_id, [])
         recent = [at_us for at_us in defaults_us if since_us < at_us + DEFAULTS_EXPIRE_US]
         until_us = since_us + self._config.patience_us
-        deadline = _Deadline(until_us, has_timed_out=len(recent) >= MAX_DEFAULTS)
+        # A prover's key is free, so it could escape its defaults with a new one.
+        gets_no_time = len(recent) >= MAX_DEFAULTS or self._access.is_prover(link.peer_id)
+        deadline = _Deadline(until_us, has_timed_out=gets_no_time)
         # Even a new link's handshake may be older than the refresh.
         phase = LinkPhase.AWAITING_FRONTIER if self._refresh_us is None else LinkPhase.AWAITING_PING
         return _Backlog(phase, deadline, retry_from_us=since_us)

@@ -41,6 +41,10 @@ class Access(Component):
         """Return whether an open link to this peer may stay open."""
         return self.may_read(peer_id)
 
+    def is_prover(self, peer_id: PeerId) -> bool:
+        """Return whether a key is no known member, but has shown that we lack a seal."""
+        return False
+
     def set_caught_up(self, has_caught_up: bool) -> None:
         """Record whether this peer has caught up."""
         is_catching_up = not has_caught_up

@@ -1,6 +1,7 @@
 """A member links with one who was admitted after its last sync, and a stranger gains nothing."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -11,11 +12,12 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.finality.consensus.messages import GetSeals, Seals
 from gossipbook.finality.sync.state_sync import GetHandovers, Handovers
-from gossipbook.gossip.anti_entropy import Compare
+from gossipbook.gossip.anti_entropy import AllHeads, Compare
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import KeyInUse
-from gossipbook.gossip.overlay.pings import Ping
+from gossipbook.gossip.overlay.pings import Ping, Pong
+from gossipbook.log.frontier import Head
 from gossipbook.log.seal import FINAL, Vote, pack_votes
 from gossipbook.transport.handshake import KeyRefused
 
@@ -228,3 +230,75 @@ async def test_stranger_with_a_later_seal_reads_no_entry_and_is_dropped():
                 await trio.sleep(0.5)
             assert eve.hung_up and bob.can_submit
         assert not any(news.runs for news in eve.received_of(News))
+
+
+async def prove_and_repeat(club, number, *messages, seconds):
+    """Show Bob the later seal with a stranger's key, and keep sending. Return all that he sent."""
+    async with club.connect(number, BOB) as eve:
+        await eve.send(claim(club.later_seal.seal.number), seals(*club.later_seal))
+        for counter in range(1, 2 * seconds):
+            await trio.sleep(0.5)
+            if not eve.hung_up:
+                await eve.send(Ping(counter, 0), *messages)
+        return eve.received
+
+
+@pytest.mark.long
+async def test_stranger_with_a_later_seal_is_told_no_seal_head_or_address():
+    async with club_after_an_admission() as club:
+        bob = await club.start(BOB)
+        await club.start(DAN, BOB)
+        await bob.wait_until_caught_up()
+        questions = claim(0), GetSeals(0), GetHandovers(0), AllHeads(()), Peers(())
+        kinds = {*map(type, await prove_and_repeat(club, EVE, *questions, seconds=5))}
+        assert Pong in kinds
+        assert not kinds & {Seals, Handovers, AllHeads, News, Peers}
+
+
+@pytest.mark.long
+async def test_claims_of_strangers_with_a_later_seal_delay_no_member():
+    async with club_after_an_admission() as club, trio.open_nursery() as nursery:
+        bob = await club.start(BOB)
+        heads = AllHeads((Head(KEYS[DAN], 99, b"x" * 32, None),))
+
+        async def lie_with_ever_new_keys():
+            for number in range(10, 30):
+                nursery.start_soon(partial(prove_and_repeat, club, number, heads, seconds=4))
+                await trio.sleep(2)
+
+        nursery.start_soon(lie_with_ever_new_keys)
+        await trio.sleep(1)
+        await club.start(DAN, BOB)
+        await until(lambda: bob.running.freshness.is_caught_up, "Bob catches up", within_s=3)
+        for _ in range(40):
+            await trio.sleep(0.25)
+            assert bob.running.freshness.is_caught_up
+        assert len(linked_keys(bob)) > 1
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+async def test_link_to_a_stranger_with_a_later_seal_keeps_nobody_caught_up():
+    async with club_after_an_admission() as club, trio.open_nursery() as nursery:
+        bob = await club.start(BOB)
+        await club.start(DAN, BOB)
+        await bob.wait_until_caught_up()
+        nothing_new = claim(club.old_seal.seal.number), AllHeads(())
+        nursery.start_soon(partial(prove_and_repeat, club, EVE, *nothing_new, seconds=8))
+        await trio.sleep(1)
+        await club.stop(DAN)
+        await trio.sleep(3)
+        assert linked_keys(bob) == [KEYS[EVE]]
+        assert not bob.running.freshness.is_caught_up
+
+
+@pytest.mark.long
+async def test_key_that_delivers_its_admission_and_its_removal_is_dropped():
+    async def remove_cat(ann, cat):
+        await ann.approve(gb.Remove(KEYS[CAT]), wait=True)
+
+    async with club_after_an_admission(meanwhile=remove_cat) as club:
+        bob = await club.start(BOB)
+        await club.start(CAT, BOB)
+        await until(lambda: bob.replica.is_closed(KEYS[CAT]), "Bob knows it", within_s=3)
+        await until(lambda: not linked_keys(bob), "Cat is dropped", within_s=10)
