@@ -32,6 +32,7 @@ _TIME = re.compile(
       | \b\d{1,4} ([-/.]) \d\d? \1 \d{1,4} (?!\d)        # 2026-03-02
       | \b\d\d? [- ] [A-Za-z]{3,9} [- ] \d{2,4} $        # 2 Mar 2026
       | ^[A-Za-z]{3,9} [ ] \d\d? ,? [ ] \d{4} $          # Mar 2, 2026
+      | ^(?i:jan|feb|ma[ry]|apr|ju[nl]|aug|sep|oct|nov|dec) [ ] \d\d? $  # Mar 2
       | ^[12]\d{9} (\d{3}){0,3} ([.,]\d+)? $             # 1772443800
     """,
     re.VERBOSE,
@@ -83,18 +84,12 @@ class Timeline:
         own = (self._moment(self._time(request.row), reading) for request in requests)
         times = list(accumulate((time.value if time else Decimal() for time in own), max))
         for time, request in zip(times, requests, strict=True):
-            text = column.text(request.row)
-            if request.action == "cancel" or is_absent(text):
-                continue
-            moment = self._moment(text, reading)
-            assert moment is not None
-            end = moment.value + DAY_S if _is_date(text) else moment.value
-            if time < end <= times[-1]:
+            end = self._end(request.row, column, reading)
+            if request.action != "cancel" and end is not None and time < end <= times[-1]:
                 yield _expiry(requests, bisect_left(times, end), request, column)
 
     def _implied(self, requests: Sequence[Request], tif: Column) -> Iterator[Expiry]:
         """Yield an expiry for each day order, and for each gtd order that states none."""
-        stated = [*filter(self.is_expiry, self._table.ignored), *self._table.waived]
         next_day = len(requests)
         days = [self._day(request.row) for request in requests]
         for index in range(1, len(days)):
@@ -106,9 +101,26 @@ class Timeline:
             until = request.traits.get("until")
             if until == "day" and next_day < len(requests):
                 yield _expiry(requests, next_day, request, tif)
-            texts = (column.text(request.row) for column in stated)
-            if until == "date" and request.action == "new" and not any(map(has_time, texts)):
+            if until == "date" and request.action == "new" and not self._has_expiry(request.row):
                 yield _expiry(requests, index + 1, request, tif)
+
+    def _has_expiry(self, row: Row) -> bool:
+        """Return whether a row has a time after its own, or one that the user has left out."""
+        for column, readings in self._expiries.items():
+            for reading in readings:
+                own, end = self._moment(self._time(row), reading), self._end(row, column, reading)
+                if own and end and own.value < end:
+                    return True
+        return any(has_time(column.text(row)) for column in self._table.waived)
+
+    def _end(self, row: Row, column: Column, reading: Reading) -> Decimal | None:
+        """Return the time at which a cell would end its order; None if it is empty."""
+        text = column.text(row)
+        if is_absent(text):
+            return None
+        moment = self._moment(text, reading)
+        assert moment is not None
+        return moment.value + DAY_S if _is_date(text) else moment.value
 
     def _readings(self, column: Column) -> list[Reading]:
         """Return the readings in which a column's cells can be compared with the rows' times."""

@@ -108,12 +108,11 @@ def test_symbols_that_differ_in_case_share_a_book_with_a_warning(replay: Replay)
         "id,order_id,event,side,price,qty\n1,a,add,b,10,5\n2,a,CancelOrder\n3,b,add,s,10,5",
         "id,action,side,price,qty\na,new,buy,10,5\na,modify,buy,10,0\nb,new,sell,10,5",
         "id,side,price,qty,status\na,buy,10,5,New\na,buy,10,5,Canceled\nb,sell,10,5,Filled",
-        "id,side,price,qty,status\na,buy,10,5,Cancelled\nb,sell,10,5,Filled",
+        "id,side,price,qty,status\na,buy,10,5,Rejected\nb,sell,10,5,Filled",
         "id,type,side,price,qty\na,ioc,buy,10,5\nb,limit,sell,10,5",
         "id,side,price,qty,timeInForce\na,buy,10,5,Fill or Kill\nb,sell,10,5,DAY",
         "id,type,ordertype,price,vol\na,buy,market,9.99,5\nb,sell,limit,10,5",
         "id,type,price,qty\na,Market Buy,,5\nb,SELL_LIMIT,10,5",
-        "id,side,type,price,qty\na,buy,Stop Limit,10,5\nb,sell,Limit,10,5",
     ],
 )
 def test_closed_or_non_resting_order_does_not_trade_later(replay: Replay, table: str) -> None:
@@ -147,6 +146,12 @@ def test_order_type_and_time_in_force_are_combined(
         ("type", "trade", "trade"),
         ("type", "sell", "buy"),
         ("Trader", "Christopher", "X"),
+        ("trader", "Day", "SL"),
+        ("username", "ann", "bob"),
+        ("Counterparty", "Ann", "Bob"),
+        ("Entered By", "Ann", "Bob"),
+        ("First Name", "Ann", "Bob"),
+        ("Commission Amount", "0.25", "0.10"),
         ("account_id", "4711", "17"),
         ("Fee (USD)", "0.25", "0.10"),
         ("comment", "do not cancel", "call at 10:30"),
@@ -246,12 +251,37 @@ def test_open_status_with_another_quantity_is_refused_unless_a_fill_explains_it(
 ) -> None:
     table = "id,side,price,qty,status\na,buy,10,5,open\n{}a,buy,10,2,open"
     assert "t.csv:3: column 'qty': '2' may amend the order" in replay(table.format("")).stderr
-    assert replay(table.format("a,buy,10,3,partial\n")).status == 0
+    assert replay(table.format("a,buy,10,3,partial\n"), "--skip", "fills").status == 0
 
 
-def test_cancel_in_another_symbol_or_of_a_whole_order_is_only_skipped(replay: Replay) -> None:
+def test_cancel_in_another_symbol_is_only_skipped(replay: Replay) -> None:
     assert replay(bids("id,action,sym", "a,cancel,Y a,new,X")).rows("bids") == ["a 10 1"]
-    assert replay(bids("status", "new cancelled")).rows("bids") == ["line 2 10 1"]
+
+
+@pytest.mark.parametrize(
+    ("heads", "rows", "error", "resting"),
+    [
+        ("id,type", "a,limit b,StopLimit", "3: column 'type': 'StopLimit' is an order type", "a"),
+        ("id,type", "a,iceberg b,limit", "2: column 'type': 'iceberg' is an order type", "b"),
+        ("id,type,tif", "a,limit,opg b,,", "2: column 'tif': 'opg' is an order type", "b"),
+        ("id,status", "a,new b,cancelled", "3: column 'status': 'cancelled' ends an order", "a"),
+        ("id,status", "a,expired b,new", "2: column 'status': 'expired' ends an order", "b"),
+        ("id,status", "a,new a,filled", "3: column 'status': 'filled' reports a trade", "a"),
+        ("id,action", "a,A a,E", "3: column 'action': 'E' reports a trade", "a"),
+    ],
+)
+def test_row_that_cannot_be_replayed_is_refused_until_its_option_is_given(
+    replay: Replay, heads: str, rows: str, error: str, resting: str
+) -> None:
+    outcome = replay(bids(heads, rows))
+    assert (outcome.status, outcome.reports) == (2, [])
+    assert f"Error: t.csv:{error}" in outcome.stderr
+    assert replay(bids(heads, rows), *advised_options(outcome)).rows("bids") == [f"{resting} 10 1"]
+
+
+def test_skipping_applies_only_to_the_named_rows_of_a_table(replay: Replay) -> None:
+    assert replay(bids("type", "stop"), "--skip", "cancelled", "--skip", "fills").status == 2
+    assert "--skip is for tables of orders" in replay(MESSAGES, "--skip", "fills").stderr
 
 
 @pytest.mark.parametrize("cell", ["Removed", "Rejected", "1", "IOC", "yes"])
@@ -288,7 +318,7 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
 @pytest.mark.parametrize(
     ("heads", "rows"),
     [
-        ("OrderHash,Action", "a,EVENT_NEW b,EVENT_NEW a,EVENT_CANCEL b,EVENT_FILL"),
+        ("OrderHash,Action", "a,EVENT_NEW b,EVENT_NEW a,EVENT_CANCEL c,EVENT_FILL"),
         ("OrderHash,Action", "a,new b,new a,cancel"),
         ("id,type", "a,OrderAddedEvent b,OrderAddedEvent a,OrderDeletedEvent"),
         ("id,action", "a,new b,new a,MSG_TYPE_CXL"),
@@ -347,7 +377,8 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
         "b,new,sell,stop,9,1\n"
         "id,action,side,type,price,qty\n"
         "c,new,sell,limit,10,1\n"
-        "a,cancel\n" + "c,trade,sell,,10,1\n" * 12
+        "a,cancel\n" + "c,trade,sell,,10,1\n" * 12,
+        "--skip=unsupported",
     )
     assert [line for line in outcome.stderr.splitlines() if "in units of" not in line] == [
         "t.csv: line 1: left out: above the table",
@@ -568,6 +599,7 @@ def test_price_of_a_market_order_is_named(replay: Replay) -> None:
         ("a,amend,,,3 a,cancel,,,3", ["b 10 1"]),
         ("c,new,buy,10,4 a,cancel,,,2", ["a 10 4", "b 10 1"]),
         ("c,new,buy,10,7 a,fill,,,7 a,cancel,,,3", ["b 10 1"]),
+        ("c,new,buy,10,7 a,fill,,,7 a,cancel,,,1", ["a 10 2", "b 10 1"]),
     ],
 )
 def test_cancel_removes_its_quantity_and_keeps_the_priority_of_the_rest(
@@ -579,7 +611,8 @@ def test_cancel_removes_its_quantity_and_keeps_the_priority_of_the_rest(
 @pytest.mark.parametrize(
     ("rows", "error"),
     [
-        ("a,fill,,,7 a,cancel,,,3", "5: column 'qty': '3' may cancel a part of the order, or all"),
+        ("a,fill,,,7 a,cancel,,,3", "4: column 'action': 'fill' reports a trade that no earlier"),
+        ("c,new,buy,10,2 a,fill,,,2 a,fill,,,5 a,cancel,,,3", "6: column 'action': 'fill' reports"),
         ("a,cancel,,,half", "4: column 'qty': 'half' is not a number"),
         ("a,amend,,11,0", "4: column 'qty': '0' may remove the order, or keep its quantity"),
         ("a,amend,,0,4", "4: column 'price': '0' is not above zero"),
@@ -644,6 +677,14 @@ def test_invalid_amendment_by_fix_status_is_refused(replay: Replay) -> None:
     [
         ("Item", "TEA JAM", "3: column 'Item': 'JAM' may be an instrument"),
         ("Item", "7203 7203 9984", "2: column 'Item': '7203' may be a time, a code"),
+        ("Name", "Apple Tesla", "3: column 'Name': 'Tesla' may be an instrument"),
+        ("Description", "APPLE TESLA", "3: column 'Description': 'TESLA' may be an instrument"),
+        ("asset,currency", "BTC,USD BTC,EUR", "3: column 'currency': 'EUR' may be a part of the"),
+        ("symbol,right", "TEA,call TEA,put", "3: column 'right': 'put' may be a part of the"),
+        ("symbol,status", "TEA,offen TEA,storniert", "2: column 'status': 'offen' may be an act"),
+        ("tif", "AtTheClose AtTheClose", "2: column 'tif': 'AtTheClose' may be an action, a"),
+        ("symbol,type", "TEA,Limite TEA,Bestens", "2: column 'type': 'Limite' may be an action"),
+        ("id,action,total", "a,new, a,amend,2", "3: column 'total': '2' may be a new amount"),
         ("t", "30 20 10", "2: column 't': '30' may be a time"),
         ("time_ms", "1000 3000 2000", "2: column 'time_ms': '1000' may be a time"),
         ("epoch", "1767000020 1767000030 1767000010", "2: column 'epoch': '1767000020' may be"),
@@ -671,6 +712,11 @@ def test_column_that_could_change_the_result_is_refused_until_its_option_is_give
     assert replay(bids(heads, rows), *advised_options(outcome)).status == 0
 
 
+def test_date_without_a_year_is_no_plain_text(replay: Replay) -> None:
+    outcome = replay("symbol,side,price,qty,when\nTEA,buy,11,1,Mar 3\nTEA,sell,10,1,Mar 2")
+    assert outcome.status == 2 and "'Mar 3' may be the row's time" in outcome.stderr
+
+
 def advised_options(outcome: Outcome) -> list[str]:
     return shlex.split(outcome.stderr.rpartition(" pass ")[2])
 
@@ -690,6 +736,7 @@ def test_error_has_the_options_for_all_doubtful_columns(replay: Replay) -> None:
         ("time,seq", "9:32,5 9:31,8 9:30,9"),
         ("time,seq", "9:32,9 9:31,8 9:30,5"),
         ("Item,symbol", "ann,TEA bob,TEA ann,TEA"),
+        ("symbol,currency", "TEA,USD JAM,EUR TEA,USD"),
         ("time,sent", "9:30,9:29 9:31,9:20 9:32,9:32"),
     ],
 )
@@ -725,6 +772,7 @@ def test_option_that_can_ignore_nothing_is_refused(replay: Replay) -> None:
         ("date,time,x", "3/13/26,9:30,3/13/26", "3/14/26,9:00,", "x"),
         ("date,time,x", "3/13/26,9:30,3/13/26", "3/13/26,16:00,", None),
         ("time,tif", "9:30,gtd", "9:31,", "tif"),
+        ("time,tif,sent", "9:30,gtd,9:29", "9:31,,9:30", "tif"),
         ("time,tif", "2026-03-02T23:00+01:00,day", "2026-03-03T00:30+01:00,", "tif"),
         ("time,tif", "2026-03-02 09:30,day", "2026-03-02 16:00,", None),
         ("time,tif", "1772443800000,day", "1772530200000,", "tif"),
