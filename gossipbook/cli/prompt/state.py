@@ -28,7 +28,6 @@ class SessionState:
         self.names = Names(peer)
         self.news = News(peer, self.names, notify)
         self.verb = ""  # the name of the running command
-        self.reads_stale = False  # whether the user has asked for whatever the store holds
 
     @property
     def market(self) -> str:
@@ -44,19 +43,12 @@ class SessionState:
         """Return whether reads are up to date. A sole witness that can seal needs no link."""
         return self.peer.caught_up or final_inspection.seals_without_links(self.peer)
 
-    def require_known(self, subject: str, key: gb.PeerId | None = None) -> None:
-        """Raise GossipbookError if ``subject`` would be empty only for lack of a member's history.
-
-        A lost store looks like a new one. Only other peers can say whether a key has traded.
-        """
-        peer = self.peer
-        if self.reads_stale or self.is_current():
-            return
-        keys = peer.keys_of(key or peer.peer_id)
-        if not any(inspection.has_entries_of(peer, key) for key in keys):
+    def require_known(self, subject: str) -> None:
+        """Raise GossipbookError if ``subject`` would be empty only because the store is."""
+        if inspection.lacks_history(self.peer):
             raise gb.GossipbookError(
-                f"{subject} unknown: this peer holds no history of that key, and is "
-                f"{why_behind(peer)}; ask again after `wait caught-up`"
+                f"{subject} unknown: this peer has not received the history yet, and is "
+                f"{why_behind(self.peer)}; ask again after `wait caught-up`"
             )
 
     def best_prices(self, symbol: str) -> list[str | None]:

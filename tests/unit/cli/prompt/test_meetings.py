@@ -119,6 +119,10 @@ async def test_lost_store_has_unknown_orders_and_position_until_a_peer_is_reache
         async with desk(ALICE, transport=network.transport("new"), alone=alone, **to_bob) as alice:
             await trio.sleep(20)
             reads = "position", "position member bob", "orders", "orders all", "fills", "order 1"
+            if alone:  # a new order does not make the earlier ones known
+                await alice.do("buy 1 7 in JAM")
+                assert len((await alice.do("orders")).fields["orders"]) == 1
+                reads = "position", "position member bob", "orders in TEA", "fills"
             for read in reads:
                 with pytest.raises(gb.GossipbookError, match=r"unknown: .* no peer is linked"):
                     await alice.do(read)
@@ -126,6 +130,28 @@ async def test_lost_store_has_unknown_orders_and_position_until_a_peer_is_reache
             await alice.peer.wait_until_caught_up()
             lines, fields = await alice.do("position in TEA")
             assert fields["quantity"] == "2" and "caught_up" not in fields and len(lines) == 2
+
+
+async def test_funds_of_an_empty_store_are_unknown():
+    market = gb.Market("TEA", funds=gb.Funds(quantity=5, cash=100))
+    genesis = gb.Genesis("shop", [market], members=MEMBERS, witnesses=[BOB.peer_id])
+    transport = gb.MemoryNetwork().transport("alice")
+    async with desk(ALICE, genesis, transport=transport, bootstrap=["bob"]) as alice:
+        with pytest.raises(gb.GossipbookError, match="the funds are unknown"):
+            await alice.do("funds")
+
+
+async def test_intact_store_of_a_member_without_orders_is_read_offline(tmp_path):
+    network = gb.MemoryNetwork(link=FAST_LINK)
+    options = {"genesis": GENESIS, "store": tmp_path / "alice.db", "bootstrap": ["bob"]}
+    async with desk(BOB, GENESIS, transport=network.transport("bob"), alone=True) as bob:
+        await bob.do("sell 2 50")
+        async with desk(ALICE, transport=network.transport("first"), **options) as alice:
+            await alice.peer.wait_until_caught_up()
+    async with desk(ALICE, transport=network.transport("second"), **options) as alice:
+        lines, fields = await alice.do("position in TEA")
+        assert fields["quantity"] == "0" and lines[-1].text.startswith("this may be incomplete")
+        assert (await alice.do("orders")).fields["orders"] == []
 
 
 async def test_read_of_a_peer_that_is_cut_off_is_not_stated_as_a_fact():

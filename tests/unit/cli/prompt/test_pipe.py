@@ -153,8 +153,11 @@ async def test_reads_without_a_link_fail_after_one_wait_unless_they_may_be_stale
     pipe = await piped_at_guest(gb.MemoryNetwork(), lines, stale_reads=stale_reads)
     assert trio.current_time() - started_s == pytest.approx(0 if stale_reads else 10, abs=0.5)
     errors = [line for line in capsys.readouterr().err.splitlines() if line.startswith("line")]
-    assert pipe.failures == len(errors) == (0 if stale_reads else len(lines) - 1)
-    assert all("no peer is linked" in error and "--stale-reads" in error for error in errors)
+    unknown = ["fills", "orders", "position"]  # of an empty store
+    failed = [lines[int(error.split()[1].rstrip(":")) - 1] for error in errors]
+    assert failed == (unknown if stale_reads else lines[1:]) and pipe.failures == len(failed)
+    remedy = "`wait caught-up`" if stale_reads else "--stale-reads"
+    assert all("no peer is linked" in error and remedy in error for error in errors)
 
 
 def test_reads_are_commands() -> None:

@@ -178,6 +178,22 @@ def test_page_claims_nothing_after_a_lost_store(shop: Shop) -> None:
     expect(page.locator("#position")).to_have_text("+2")
 
 
+def test_position_stays_unknown_if_a_lost_store_signs_alone(shop: Shop) -> None:
+    page = shop.page
+    shop.submit(shop.bob, tea("sell", 50, 2))
+    shop.submit(shop.ann, tea("buy", 50, 2))
+    shop.part()
+    shop.stop_ann()
+    shop.start_ann(alone=True)
+    shop.submit(shop.ann, tea("buy", 7, 1))
+    expect(page.locator("#orders li.open")).to_contain_text("buy 1 at 7")
+    expect(page.locator("#position")).to_have_text("unknown")
+    expect(page.locator("#fills .empty")).to_have_text("Not known yet")
+    expect(page.locator("#send")).to_be_enabled()
+    shop.meet()
+    expect(page.locator("#position")).to_have_text("+2")
+
+
 def test_orders_of_two_logs_have_different_numbers(shop: Shop) -> None:
     shop.submit(shop.ann, tea("buy", 50, 3))
     shop.part()
