@@ -16,6 +16,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.common.genesis_toml import read_toml
 from gossipbook.cli.prompt.pipe import Pipe, read_lines
+from gossipbook.cli.prompt.session import Session
 from gossipbook.cli.replay.tape import TRADE_COLUMNS, _write_trades
 from gossipbook.market_data import Candles
 from gossipbook.util.csv_writer import CsvWriter
@@ -159,7 +160,8 @@ async def test_overlong_line_is_refused_with_line_number(
         yield None
 
     pipe = Pipe(None)
-    await pipe.answer(None, lines())  # type: ignore[arg-type]
+    async with gb.open_peer(gb.Genesis("shop", [gb.Market("TEA")]), gb.Keypair.generate()) as peer:
+        await pipe.answer(Session(peer), lines())
     assert pipe.failures == 1 and "line 1: the command is too long" in capsys.readouterr().err
 
 
