@@ -10,14 +10,12 @@ from math import comb
 from typing import Any, NamedTuple
 
 from gossipbook.book.commands import OrderId
-from gossipbook.book.holdings import endowment_of
-from gossipbook.book.snapshot import decode_market
 from gossipbook.finality.replica.closes import is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed
 from gossipbook.finality.replica.roster import RosterProposal
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
-from gossipbook.genesis import Funds, Market, time_at
+from gossipbook.genesis import Market, time_at
 from gossipbook.gossip.framework.events import FloodDetected, WitnessStatus, is_merely_unlinked
 from gossipbook.gossip.framework.interface import PUBLIC
 from gossipbook.gossip.overlay.status_flags import StatusFlag
@@ -212,15 +210,6 @@ def approved_markets(peer: PeerView) -> list[tuple[Market, Market | None]]:
     if not isinstance(replica := peer.replica, SealedReplica):
         return []
     return [(approval.market, approval.base) for approval in replica.table.approvals]
-
-
-def endowment(peer: PeerView, key: PeerId, market: Market) -> Funds:
-    """Return a key's funds under these terms, which it may have inherited from a replaced key."""
-    snapshot = b""
-    if isinstance(replica := peer.replica, SealedReplica):
-        snapshot = replica.checkpointer.snapshot(peer.genesis.market_index(market.symbol))
-    holdings = decode_market(snapshot).holdings if snapshot else {}
-    return market.funds_from_units(*endowment_of(key, market, holdings))
 
 
 # ---------------------------------------------------------------- invitations
