@@ -63,6 +63,7 @@ class Dialling(Component):
         self._probes: set[Address] = set()  # those of them that count as no link
         self._has_failed = False  # any dial, since the start
         self._choice_count = 0
+        self._has_skipped_probe = False
         self._outbox.add_timer("dial", self.dial)
         peering.pings.liveness.stale_callbacks.append(self._replace_stale_link)
         peering.few_links_callbacks.append(self._probe_bootstrap)
@@ -154,6 +155,10 @@ class Dialling(Component):
 
     def _probe_bootstrap(self) -> None:
         """Dial the bootstrap address that has waited longest, if our links leave no room for it."""
+        if not self._has_skipped_probe:
+            # The first renewal may come right after the start, while the links are still forming.
+            self._has_skipped_probe = True
+            return
         if self._lacking_outbound_count(self._peering.links.values()) > 0:
             return  # ``dial`` chooses it first
         now_us, linked = self._outbox.now_us, set(self._peering.by_peer)
