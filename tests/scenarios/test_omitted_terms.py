@@ -83,6 +83,16 @@ async def test_listing_keeps_an_amount_in_a_market_that_no_checkpoint_has_yet():
         assert ann.available("JAM", BOB) == (3, 900)
 
 
+@virtual_time
+async def test_listing_of_a_networks_earlier_terms_restores_the_funds_that_they_show():
+    club = CLUB.changed(markets=[gb.Market("TEA", funds={BOB: gb.Funds(cash=500)})])
+    async with gb.open_peer(club, KEYS[0]) as ann:
+        earlier = ann.genesis.market("TEA")
+        await ann.approve(listing({BOB: gb.Funds(9, 900)}), wait=True)
+        await ann.approve(gb.ListMarket(earlier), wait=True)
+        assert ann.available("TEA", BOB) == earlier.funds[BOB] == (0, 500)
+
+
 async def run_host(genesis, store, *changes):
     async with gb.open_peer(genesis, KEYS[0], store=store, alone=True) as ann:
         await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
@@ -95,7 +105,7 @@ async def run_host(genesis, store, *changes):
 async def test_continuation_keeps_omitted_amounts_also_inherited_ones(tmp_path):
     await run_host(CLUB, tmp_path / "ann.db", gb.Replace(BOB, HEIR))
     tea = gb.Market("TEA", funds={HEIR: gb.Funds(cash=900), CAT: gb.Funds(quantity=2)})
-    terms = gb.Genesis("club", [tea], witnesses=[ANN])
+    terms = gb.Genesis("club", [tea], witnesses=[ANN]).changed(name="next")
     new = gb.continue_network(tmp_path / "ann.db", tmp_path / "next.network", terms)
     assert [new.market("TEA").funds[member] for member in (HEIR, CAT)] == [(7, 900), (2, 500)]
     assert gb.continue_network(tmp_path / "ann.db", tmp_path / "next.network", terms) == new
