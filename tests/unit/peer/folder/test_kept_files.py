@@ -1,6 +1,7 @@
 """What a folder keeps across starts: the choice of the autopilot, and the user's .gitignore."""
 
 import asyncio
+import socket
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,15 @@ def test_folder_keeps_the_autopilot_under_asyncio():
 
 @pytest.mark.long
 @real_time
+async def test_autopilot_of_a_start_that_failed_is_kept():
+    with socket.create_server(("127.0.0.1", 0)) as other, pytest.raises(gb.UsageError):
+        in_use = f"127.0.0.1:{other.getsockname()[1]}"
+        await volunteers(gb.start_market("ann", listen=in_use, autopilot=True))
+    assert await volunteers(start())
+
+
+@pytest.mark.long
+@real_time
 async def test_refused_autopilot_is_not_kept():
     await volunteers(start())
     with pytest.raises(gb.UsageError, match="Byzantine quorum"):
@@ -81,6 +91,7 @@ async def test_continuation_with_a_byzantine_quorum_ends_the_autopilot(has_new_f
         (b"", b"*\n"),
         (b"*.log", b"*.log\n*\n"),
         (b"*\r\n!market.network\r\n", b"*\r\n!market.network\r\n"),
+        (b"*\n!*.*", b"*\n!*.*\nme.*\n"),
     ],
 )
 def test_first_start_keeps_a_gitignore_and_a_failed_one_restores_it(own, with_key):
