@@ -272,6 +272,23 @@ async def test_volunteer_that_was_cut_off_admits_no_member_that_another_has_remo
         assert is_refused(await final_reply(inviter, invitation, keypair(11).peer_id, "eva"), ENDED)
 
 
+@pytest.mark.long
+@pytest.mark.trio
+async def test_lone_witness_approves_every_guest_if_no_removal_is_final_without_it(autojump_clock):
+    network = gb.MemoryNetwork()
+    async with gb.open_peers(TOGETHER, 3, keypairs=[ALICE, BOB, CAROL], network=network) as peers:
+        inviter, *others = peers
+        network.partition([inviter.address], [peer.address for peer in others])
+        await trio.sleep(60)
+        invitation, guests = invite(inviter, uses=5), [keypair(10).peer_id, keypair(11).peer_id]
+        assert not inviter.caught_up
+        for guest, name in zip(guests, ["eve", "eva"], strict=True):
+            with trio.move_on_after(5):
+                await final_reply(inviter, invitation, guest, name)
+        network.heal()
+        await until(lambda: len(inviter.membership.proposals) == 2, "both guests are proposed")
+
+
 @pytest.mark.trio
 async def test_pasted_invitation_is_dialled_or_refused_but_never_repeated(autojump_clock):
     async with door() as ann:
