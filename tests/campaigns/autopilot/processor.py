@@ -13,12 +13,13 @@ from campaigns.folders.machines import current_process
 from nacl import bindings
 
 from gossipbook.finality.autopilot.presence import Presence
+from gossipbook.identity import Keypair
 from gossipbook.peer.core.machine import GossipProtocol
 
 PRICES_US = {
     (GossipProtocol, "handle"): 150,  # with its share of the driver, the links and the store
     (Presence, "observe"): 150,  # with the rest of a witness's review
-    (bindings, "crypto_sign"): 30,
+    (Keypair, "sign"): 30,
     (bindings, "crypto_sign_open"): 80,
     (bindings, "crypto_core_ed25519_is_valid_point"): 80,
 }
