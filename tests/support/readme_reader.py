@@ -20,7 +20,8 @@ class Reader:
         subprocess.run([sys.executable, "-m", "venv", self.checkout / ".venv"], check=True)
         self.environment = PINNED | {
             "PATH": os.pathsep.join([str(self.checkout / ".venv/bin"), os.defpath]),
-            "PYTEST_ADDOPTS": "--hypothesis-seed=0",
+            # A reader is not in CI, where Hypothesis would choose another profile.
+            "PYTEST_ADDOPTS": "--hypothesis-profile=default --hypothesis-seed=0",
         }
 
     def run(self, command: str, *, status: int = 0) -> str:

@@ -171,6 +171,7 @@ async def _market_data(client: Client) -> None:
     bid = ORDER | {"side": "buy", "price": "90", "wait": "final"}
     await client.http.post("/api/orders", json=bid)
     await client.send("GET /api/peer")
+    await client.send("GET /api/token")
     await client.send("GET /api/book?market=BTC-USD&levels=5")
     await client.send("GET /api/trades?market=BTC-USD&last=5&final=true")
     await client.send("GET /api/candles?market=BTC-USD&interval=1m&last=5")
