@@ -2,39 +2,23 @@
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
-from support.own_log import NOW, NOW_MS, Harness
+from support.own_log import NOW, NOW_MS, WITNESSED, Harness
 
 from gossipbook.errors import ClockError
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Submit
-from gossipbook.gossip.signing.guard import RECENT_MS, KeyState, SigningGuard
+from gossipbook.gossip.signing.guard import KeyState
 from gossipbook.log.clock import Instant
-from gossipbook.storage.restoring import new_replica
-
-SIGNED_MS = 1_000_000
-LATER_MS = SIGNED_MS + 10 * RECENT_MS
 
 
 @pytest.mark.parametrize(
-    ("other_ms", "is_reported", "stops"),
-    [
-        (LATER_MS - RECENT_MS, False, True),
-        (LATER_MS - RECENT_MS - 1, False, False),
-        (SIGNED_MS, True, True),
-        (SIGNED_MS - 1, True, False),
-        (None, True, False),
-    ],
+    ("genesis", "state"), [(GENESIS, KeyState.CONFIRMED), (WITNESSED, KeyState.SHARED)]
 )
-def test_rival_has_signed_since_our_first_entry_and_runs(other_ms, is_reported, stops):
-    author = TestAuthor(1)
-    guard = SigningGuard(author.author, new_replica(GENESIS), KeyState.CONFIRMED)
-    guard.on_persisted(at(SIGNED_MS))
-    if other_ms is not None:
-        entry = author.further(1).write(hlc=at(other_ms))
-        guard.on_own_entries([entry], local_ms=START_MS + LATER_MS)
-    if is_reported:
-        guard.on_other_process()
-    assert (guard.key_state is KeyState.SHARED) == stops
+def test_entries_of_another_process_stop_a_signer_only_with_witnesses(genesis, state):
+    guard = Harness(genesis=genesis).own.guard
+    guard.on_persisted()
+    guard.on_own_entries()
+    assert guard.key_state is state
 
 
 def test_clock_far_ahead_of_network_median_fails_submit_with_clock_error() -> None:

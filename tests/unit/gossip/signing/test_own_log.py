@@ -96,14 +96,14 @@ def test_submission_can_be_withdrawn_until_its_batch_is_signed() -> None:
 
 def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
     harness = Harness(genesis=WITNESSED)
-    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
+    harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
-    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
+    harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked, "the write may still be rolled back"
     harness.own.on_persisted()
-    harness.own.guard.on_own_entries((), local_ms=NOW_MS)
+    harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked, "no fork is proven, so the key is usable"
     for _ in range(2):
         error = harness.own.guard.obstacle([])

@@ -210,9 +210,8 @@ async def test_failed_mass_cancellation_reports_its_partial_progress(
 
 
 async def test_refusal_that_only_a_restart_can_cure_has_status_409() -> None:
-    async with gb.open_peer(GENESIS, keypair(1)) as peer, served(peer) as client:
+    async with gb.open_peer(STALLED, keypair(1), alone=True) as peer, served(peer) as client:
         assert (await client.send("POST", "", ORDER))[0] == 200
-        guard, entries = peer.running.own.guard, peer.replica.merged_entries()
-        guard.on_own_entries(entries, local_ms=entries[0].time_ms)  # as if from another process
+        peer.running.own.guard.on_own_entries()  # as if from another process
         status, body = await client.send("POST", "", ORDER)
         assert (status, body["error"]) == (409, "RestartRequired") and "restart" in body["message"]
