@@ -237,7 +237,8 @@ class Trader:
                 "a true retry is accepted",
                 f"{intent.command}: {error}",
             )
-            is_temporary = isinstance(error, gb.RETRYABLE_ERRORS) and "restart it" not in str(error)
+            is_barred = self._peer.genesis.witnesses and "restart it" in str(error)  # by a twin
+            is_temporary = isinstance(error, gb.RETRYABLE_ERRORS) and not is_barred
             require(not (attempt.retries and is_temporary), "retry=True keeps trying", str(error))
             attempt.outcome, attempt.error = "not placed", error
         attempt.ended_s = trio.current_time()

@@ -209,7 +209,7 @@ async def absent_holder(network):
 
 async def twins(network):
     """A regular's folder is copied, and the two sign on either side of a partition. They meet, and
-    the copy is then retired.
+    may both sign again. The copy is then retired, and the original goes on without a restart.
     """
     draw = network.draw
     machine, companion, third = await _three_dialable(network)
@@ -224,9 +224,10 @@ async def twins(network):
         await _place_at(network, machine, holder=third)
     network.lines.heal()
     await trio.sleep(draw.choice([0, 5, 30]))
+    if draw.random() < 0.5:
+        await _place_at(network, twin, holder=machine)
+        await _place_at(network, machine, holder=twin)
     await network.retire(twin)
-    await network.stop(machine)  # it may have stopped signing
-    await network.start(machine)
 
 
 async def _three_dialable(network):
