@@ -7,6 +7,7 @@ import tempfile
 import time
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -20,6 +21,8 @@ from gossipbook.storage.sqlite.database import LogFile
 
 has_memory = Path("/proc/self/mounts").exists() and shared_memory_pens._is_tmpfs("/dev/shm")
 pytestmark = pytest.mark.skipif(not has_memory, reason="this platform keeps no pens")
+# The children take no lock that another thread of the test run could hold.
+forks_with_threads = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 
 
 @pytest.fixture
@@ -31,16 +34,59 @@ def folder(monkeypatch):
         yield Path(memory, f"gossipbook-pens-{os.geteuid()}")
 
 
-def test_pen_is_taken_once(folder):
+def test_pen_is_taken_once(folder, caplog):
     SharedMemoryPens().put(b"a")
     assert [SharedMemoryPens().take(name) for name in (b"b", b"a", b"a")] == [False, True, False]
     assert folder.stat().st_mode & 0o777 == 0o700
+    assert not os.listdir(folder) and not caplog.records
 
 
-@pytest.mark.parametrize("flaw", ["group", "others", "owner", "link", "file", "disk"])
-def test_folder_that_is_not_private_memory_counts_as_none(folder, flaw, monkeypatch):
+@pytest.mark.parametrize("copy", [shutil.copy, shutil.copy2])
+def test_restored_pen_is_worthless(folder, copy, tmp_path):
     pens = SharedMemoryPens()
     pens.put(b"a")
+    shutil.copytree(folder, tmp_path / "backup", copy_function=copy)
+    assert pens.take(b"a")
+    for file in (tmp_path / "backup").iterdir():
+        copy(file, folder)
+    assert not pens.take(b"a")
+
+
+def test_restored_pen_is_worthless_even_with_its_old_inode(folder):
+    pens, backup = SharedMemoryPens(), folder.with_name("backup")
+    pens.put(b"a")
+    time.sleep(0.02)  # the kernel may date files in ticks of 10 ms
+    shutil.copytree(folder, backup, copy_function=os.link)
+    pens.take(b"a")
+    shutil.rmtree(folder)
+    backup.rename(folder)
+    assert not pens.take(b"a")
+
+
+@forks_with_threads
+def test_forked_child_leaves_no_pen_for_its_parent(folder):
+    pens = SharedMemoryPens()
+    child = multiprocessing.get_context("fork").Process(target=pens.put, args=[b"a"])
+    child.start()
+    child.join()
+    assert child.exitcode == 0 and not pens.take(b"a")
+
+
+@pytest.mark.parametrize(
+    ("flaw", "cause"),
+    [
+        ("group", "its mode is 770"),
+        ("others", "its mode is 703"),
+        ("owner", "it belongs to user"),
+        ("link", "Not a directory"),
+        ("file", "File exists"),
+        ("disk", "is not in memory"),
+    ],
+)
+def test_unfit_folder_is_not_used_and_is_named_once(folder, flaw, cause, monkeypatch, caplog):
+    pens = SharedMemoryPens()
+    pens.put(b"a")
+    names = os.listdir(folder)
     if flaw in ("group", "others"):
         folder.chmod(0o770 if flaw == "group" else 0o703)
     elif flaw == "owner":
@@ -54,7 +100,15 @@ def test_folder_that_is_not_private_memory_counts_as_none(folder, flaw, monkeypa
         folder.symlink_to(moved) if flaw == "link" else folder.touch()
         folder = moved
     pens.put(b"b")
-    assert not pens.take(b"a") and os.listdir(folder) == [b"a".hex()]
+    assert not pens.take(b"a") and os.listdir(folder) == names
+    (warning,) = caplog.records
+    assert warning.levelname == "WARNING" and cause in warning.message
+    assert f"gossipbook-pens-{os.geteuid()}" in warning.message
+
+
+def test_platform_without_pens_gets_no_warning(monkeypatch, caplog):
+    monkeypatch.setattr(shared_memory_pens, "sys", SimpleNamespace(platform="darwin"))
+    assert not SharedMemoryPens().take(b"a") and not caplog.records
 
 
 def test_folder_on_a_disk_is_not_memory(tmp_path):
@@ -62,12 +116,12 @@ def test_folder_on_a_disk_is_not_memory(tmp_path):
 
 
 def test_oldest_pens_are_dropped(folder, monkeypatch):
-    monkeypatch.setattr(shared_memory_pens, "MAX_PENS", 4)
+    monkeypatch.setattr(shared_memory_pens, "MAX_PENS", 3)
     pens = SharedMemoryPens()
-    for number in range(5):
+    for number in range(4):
         pens.put(bytes([number]))
-        os.utime(folder / f"{number:02x}", (number, number))
-    assert [pens.take(bytes([number])) for number in range(5)] == [False] * 2 + [True] * 3
+        time.sleep(0.02)  # the kernel may date files in ticks of 10 ms
+    assert [pens.take(bytes([number])) for number in range(4)] == [False, False, True, True]
 
 
 # ---------------------------------------------------------------- real processes
@@ -130,10 +184,6 @@ def in_ci_and_as_soak(few, many):
     counts = pytest.param(few, marks=pytest.mark.long)
     soak = pytest.param(many, marks=[pytest.mark.long, pytest.mark.soak])
     return pytest.mark.parametrize("count", [counts, soak])
-
-
-# The children only run a peer, and take no lock that another thread of the test run could hold.
-forks_with_threads = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 
 
 @forks_with_threads
