@@ -104,6 +104,8 @@ class ClockError(GossipbookError):
     There are five causes: the local clock has just jumped, as after a sleep; it is not set; a clock
     is or was ahead; the local clock is more than 60 s behind most peers, or behind the only other
     one; or the network's start time has not been reached.
+
+    ``cancel_orders`` also raises it for a future-dated order, after it has cancelled the others.
     """
 
 

@@ -110,19 +110,33 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
     ID is an order's number (#3 or 3), or its full id. `cancel all` cancels all own open orders, in
     all markets or in one.
     """
-    if [word.lower() for word in orders] == ["all"]:
-        order_ids = await inspection.orders_to_cancel(session.peer, market)
+    results: list[tuple[Line, Fields]] = []
+
+    async def cancel_and_show_open(order_ids: list[gb.OrderId]) -> None:
         shown = {order.order_id for order in session.open_orders(market)}
         order_ids.sort(key=lambda order_id: (order_id not in shown, order_id[2:]))
+        results.extend(await _submit_cancels(session, order_ids, shown))
+
+    if [word.lower() for word in orders] == ["all"]:
+        await inspection.cancel_orders_with(session.peer, market, cancel_and_show_open)
     elif market is None:
         found: dict[gb.OrderId, None] = {}
         for word in dict.fromkeys(orders):
             found[find_open_order(session, word)] = None
             if len(found) % MAX_COMMANDS == 0:
                 await trio.sleep(0)  # a line may list thousands; let the links run
-        order_ids, shown = list(found), set(found)
+        results = await _submit_cancels(session, list(found), set(found))
     else:
         raise gb.UsageError("an order id implies its market; write `in` only after `cancel all`")
+    results.sort(key=lambda result: result[1].get("time", ""))
+    lines = [line for line, _ in results] or [Line("no open orders to cancel")]
+    return Answer(lines, {"orders": [fields for _, fields in results]})
+
+
+async def _submit_cancels(
+    session: SessionState, order_ids: list[gb.OrderId], shown: set[gb.OrderId]
+) -> list[tuple[Line, Fields]]:
+    """Cancel orders in batches, and describe those in ``shown``."""
     results = []
     for start in range(0, len(order_ids), MAX_COMMANDS):
         batch = order_ids[start : start + MAX_COMMANDS]
@@ -141,9 +155,7 @@ async def cancel(session: SessionState, orders: tuple[str, ...], market: str | N
                 session.names.describe_order(order_id) for order_id in batch if order_id in shown
             ]
             session.news.note_answered(receipts)
-    results.sort(key=lambda result: result[1].get("time", ""))
-    lines = [line for line, _ in results] or [Line("no open orders to cancel")]
-    return Answer(lines, {"orders": [fields for _, fields in results]})
+    return results
 
 
 @click.command(cls=Command)

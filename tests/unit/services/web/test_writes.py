@@ -1,6 +1,7 @@
 """Write requests over HTTP: a status that means "not placed" is never sent for a stored command."""
 
 import json
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -207,6 +208,15 @@ async def test_failed_mass_cancellation_reports_its_partial_progress(
         await peer.submit([limit()] * 256)
         status, body = await client.send("DELETE", "market=ONE")
         assert (status, len(body), peer.orders()) == (200, 300, [])
+
+
+async def test_mass_cancellation_fails_while_an_order_is_dated_in_the_future() -> None:
+    store, fast_clock = gb.MemoryStore(), lambda: time.time() + 7_200
+    async with gb.open_peer(GENESIS, keypair(1), store=store, clock=fast_clock) as peer:
+        await peer.submit(gb.MarketOrder("ONE", "buy", quantity=1))
+    async with gb.open_peer(GENESIS, keypair(1), store=store) as peer, served(peer) as client:
+        status, body = await client.send("DELETE", "market=ONE")
+        assert (status, body["error"]) == (503, "ClockError") and "cancel again" in body["message"]
 
 
 async def test_refusal_that_only_a_restart_can_cure_has_status_409() -> None:
