@@ -20,4 +20,5 @@ def test_state_is_preserved_across_listings_and_a_continuation() -> None:
     for seed in (*range(6), *maker_cannot_sign_at_first):
         tally += play_listing_scenario(seed)
     assert tally["listed"] > 12 and tally["late orders seen"] and tally["late orders unseen"], tally
+    assert tally["late follower of a sole witness"], tally
     assert 0 < tally["patient trades"] < tally["patient orders"], tally

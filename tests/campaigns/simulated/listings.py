@@ -53,6 +53,7 @@ class ListingScenario(FaultScenario):
         self.traded: dict[gb.OrderId, Decimal] = {}  # the quantity, by taker
         self.wanted: gb.Market | None = None
         self.approved: set[int] = set()
+        self.ends_with_sole_witness = witnesses > 1 and seed % 2 == 1
 
     def step(self) -> None:
         random, cluster = self.random, self.cluster
@@ -102,16 +103,17 @@ class ListingScenario(FaultScenario):
     def continue_network(self) -> None:
         """Continue the network with a pending listing, and with unsealed orders signed in older
         units. In some runs the first witness, which creates the new genesis, has received those
-        orders.
+        orders. In some it becomes the sole witness, and seals before their author follows.
         """
         cluster, (maker, *others, late) = self.cluster, self.cluster.peers
+        has_pending_listing = bool(others) and not self.ends_with_sole_witness
         # After a restart, a sole witness may need the late peer to confirm its log.
         self._wait(lambda: maker.can_submit, "the maker cannot sign")
         cluster.partition({late.index})
         self._place(late)
         self.wanted = self._finer()
         self._wait(self._approve, "the units are not revised")
-        if others:
+        if has_pending_listing:
             cluster.approve(maker.index, gb.ListMarket(PENDING))
         self._place(maker)
         self._wait(lambda: maker.finality.complete, "the maker's entries are not final")
@@ -130,18 +132,26 @@ class ListingScenario(FaultScenario):
             self.tally["late orders unseen"] += 1
         cluster.leave(maker.index)
         cluster.leave(late.index)
-        network = cluster.continue_network(
-            0, words=[cluster.last_word(peer.index) for peer in others]
-        )
+        terms = None
+        if self.ends_with_sole_witness:
+            keys = [peer.peer_id for peer in cluster.peers]
+            terms = gb.Genesis("listing", markets, keys, witnesses=[maker.peer_id])
+        words = [cluster.last_word(peer.index) for peer in others]
+        network = cluster.continue_network(0, terms, words)
         cluster.heal()
-        for peer in cluster.peers:
+        for peer in maker, *others:
             cluster.restart(peer.index, network=network)
+        if self.ends_with_sole_witness:
+            self._wait(lambda: maker.can_submit, "the sole witness cannot sign")
+            cluster.run_for(2)
+            self.tally["late follower of a sole witness"] += 1
+        cluster.restart(late.index, network=network)
         self._wait(lambda: all(peer.can_submit for peer in cluster.peers), "a peer cannot sign")
         for peer in cluster.peers:
             assert (peer.genesis.markets, peer.listings) == (markets, listings)
             assert peer.ledger("ONE")[: len(ledger)] == ledger, f"{peer} lost its ledger"
             self._place(peer)
-        if others:  # with three witnesses, the quorum needs the approval from the old network
+        if has_pending_listing:  # three witnesses need the approval from the old network
             self.wanted, self.approved = PENDING, {maker.index}
             self._wait(self._approve, "the pending market is not listed")
 

@@ -3,8 +3,9 @@
 from pathlib import Path
 
 import pytest
+import trio
 from support.scenario import limit
-from support.trio_peers import keypair, linked_peers
+from support.trio_peers import at_address, keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -49,3 +50,32 @@ async def test_network_can_be_continued_after_losing_its_quorum(
         assert again == resting.receipt, "placed once"
         assert (await peers[3].place(limit("buy", 5, 2, market="TEA"))).state == "filled"
         assert (await peers[2].place(limit("sell", 25, market="SOL"))).state == "open"
+
+
+async def continue_without_an_order_of_bob(tmp_path: Path) -> tuple[gb.Genesis, list[Path]]:
+    """Return a network that Ann, its sole witness, has continued while Bob held an unsent order,
+    and their stores. Bob cannot compute its first state, which has an earlier order of his.
+    """
+    pair = gb.Genesis("pair", [TEA], IDS[:2], witnesses=IDS[:1])
+    stores = [tmp_path / "ann.db", tmp_path / "bob.db"]
+    network = gb.MemoryNetwork()
+    async with at_address(network, 2, "bob", "ann", genesis=pair, store=stores[1]) as bob:
+        async with at_address(network, 1, "ann", genesis=pair, store=stores[0], alone=True):
+            await bob.place(limit("sell", 9, market="TEA"))
+        await bob.submit(limit("sell", 5, market="TEA"))
+    return gb.continue_network(stores[0], tmp_path / "next.network"), stores
+
+
+@pytest.mark.long
+async def test_member_signs_its_unsent_order_once_the_sole_witness_has_sent_the_state(tmp_path):
+    """No call prompts Bob's peer, and its roll call begins and ends within one step."""
+    following, stores = await continue_without_an_order_of_bob(tmp_path)
+    network = gb.MemoryNetwork(link=gb.Link(latency=(0.001, 0.002)))
+    async with (
+        at_address(network, 1, "ann", genesis=following, store=stores[0], alone=True) as ann,
+        at_address(network, 2, "bob", "ann", genesis=following, store=stores[1]) as bob,
+    ):
+        with trio.fail_after(3):
+            await bob.wait_until_caught_up()
+            await gb.wait_until_equal([ann, bob])
+        assert [order.price for order in ann.book("TEA").orders] == [5, 9]
