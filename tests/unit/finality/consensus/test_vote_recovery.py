@@ -10,6 +10,7 @@ from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.overlay.pings import Pong
 from gossipbook.replica.stored import NEVER
+from gossipbook.services.health import problems
 
 A, B, C, Z = range(4)
 QUORUMS = [pytest.param(3, "majority", id="majority"), pytest.param(4, "two-thirds", id="bft")]
@@ -87,6 +88,41 @@ def test_witnesses_that_lost_their_stores_do_not_count_each_others_reports(witne
     club.run_for(10)
     stall = club.peers[A].stall
     assert not stall.can_recover and "gossipbook continue" in str(stall)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_third_loss", [False, True])
+def test_second_loss_before_the_first_witness_votes_again_needs_a_continuation(has_third_loss):
+    """B has found its first safe seal, but the seals before that need the votes of C."""
+    club = Club(4, witnesses=4)
+    club.run_for(2)
+    earlier = club.peers[A].place(ORDER).receipt
+    club.lose_store(B)
+    while votes_from(club, B) == NEVER:
+        club.run_for(0.001)
+    club.lose_store(C)
+    if has_third_loss:
+        club.lose_store(Z)
+    waiting = club.submit(A, ORDER)
+    club.run_for(20)
+    assert club.peers[A].finality.seal + 1 < votes_from(club, B) < votes_from(club, C) == NEVER
+    for peer in club.peers:
+        assert "Waiting cannot help" in problems(peer)["finality"]
+
+    for peer in club.peers:
+        club.leave(peer.index)
+    if has_third_loss:
+        with pytest.raises(gb.UsageError, match="--accept-loss"):
+            club.continue_network(A)
+        network = club.continue_network(A, accept_loss=True)
+    else:
+        network = club.continue_network(A, words=[club.last_word(Z)])
+    for peer in club.peers:
+        club.restart(peer.index, network=network)
+    club.run_for(5)
+    later = club.peers[C].place(ORDER, deadline=5).receipt
+    resting = [order.order_id for order in club.peers[C].book("TEA").orders]
+    assert resting == [earlier.order_id, waiting.order_id, later.order_id]
 
 
 def test_witness_that_has_recovered_reports_to_the_next_one():
