@@ -171,6 +171,7 @@ class ListingScenario(FaultScenario):
             } == self.resting, peer
             assert {trade.taker: trade.quantity for trade in ledger} == self.traded, peer
             assert (len(book), len(ledger)) == (len(self.resting), len(self.traded))
+        cluster.run_until_converged(60)  # reading takes time, in which a peer may sign a no-op
         judge(cluster)
 
 
