@@ -301,7 +301,7 @@ def tape(data: bytes) -> None:
     seals = [FinalSeal(*item[:2]) for item in items if isinstance(item, TapeSeal)]
     copy, root, begin = io.BytesIO(), reader.end.book_root, reader.checkpoint
     write_tape(copy, reader.genesis, entries, seals=seals, checkpoint=begin, book_root=root)
-    assert copy.getvalue().startswith(b"gossipbook tape 5\n"), "a tape names the wrong format"
+    assert copy.getvalue().startswith(b"gossipbook tape 6\n"), "a tape names the wrong format"
     again = TapeReader(io.BytesIO(copy.getvalue()))
     assert again.checkpoint == begin
     assert [entry.id for entry in again.entries()] == [entry.id for entry in entries]

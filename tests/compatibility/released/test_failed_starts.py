@@ -58,7 +58,7 @@ def after_replay(monkeypatch, action):
 def test_successful_start_converts_the_store(released):
     assert format_of(released.store) == 6
     start(released.opening)
-    assert format_of(released.store) == 9
+    assert format_of(released.store) == 10
 
 
 def test_reading_commands_keep_the_format(released, tmp_path):
@@ -89,7 +89,7 @@ def test_repair_before_a_refused_start_keeps_a_copy(released, taken_port):
     with pytest.raises(gb.UsageError, match="another program listens"):
         start(released.opening, transport=taken_port)
     (copy,) = released.store.parent.glob("*.damaged-1")
-    assert (format_of(copy), format_of(released.store)) == (6, 9)
+    assert (format_of(copy), format_of(released.store)) == (6, 10)
 
 
 def test_move_to_the_next_network_before_a_refused_start_keeps_a_copy(tmp_path, taken_port):
@@ -98,7 +98,7 @@ def test_move_to_the_next_network_before_a_refused_start_keeps_a_copy(tmp_path, 
     with pytest.raises(gb.UsageError, match="another program listens"):
         start(gb.open_peer, genesis, KEYS["bob"], store=store, transport=taken_port)
     (copy,) = tmp_path.glob("*.until-*")
-    assert (format_of(copy), format_of(store)) == (6, 9)
+    assert (format_of(copy), format_of(store)) == (6, 10)
     start(gb.open_peer, genesis, KEYS["bob"], store=store)
 
 

@@ -304,7 +304,7 @@ def test_empty_tape_round_trips() -> None:
     root = blake3(b"\x11gossipbook/1 book" + b"".join(markets)).digest()
     frames = [BLOCKS["genesis"], b"", cbor2.dumps([0, root])]
     expected_frames = b"".join([len(frame).to_bytes(4) + frame for frame in frames])
-    assert BLOCKS["tape"] == b"gossipbook tape 5\n" + expected_frames
+    assert BLOCKS["tape"] == b"gossipbook tape 6\n" + expected_frames
     reader = TapeReader(io.BytesIO(BLOCKS["tape"]))
     assert list(reader.read()) == [] and reader.end == (0, root) and reader.genesis == GENESIS
     file = io.BytesIO()
@@ -313,8 +313,8 @@ def test_empty_tape_round_trips() -> None:
 
 
 def test_handshake_frames_round_trip_and_verify() -> None:
-    dialler = Hello(NETWORK, ALICE, b"\xd1" * 32, BOB, b":7000", (5,))
-    listener = Hello(NETWORK, BOB, b"\xd2" * 32, None, b"203.0.113.5:7000", (5,))
+    dialler = Hello(NETWORK, ALICE, b"\xd1" * 32, BOB, b":7000", (6,))
+    listener = Hello(NETWORK, BOB, b"\xd2" * 32, None, b"203.0.113.5:7000", (6,))
     for name, hello in (("dialler-hello", dialler), ("listener-hello", listener)):
         assert decode_hello(BLOCKS[name]) == hello
         assert hello.encode() == BLOCKS[name]
@@ -335,7 +335,7 @@ def test_handshake_frames_round_trip_and_verify() -> None:
 
 def test_tunnel_hello_frame_names_the_target_witness() -> None:
     data = BLOCKS["leg-hello"]
-    assert data == cbor2.dumps([0, [5, 1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
+    assert data == cbor2.dumps([0, [6, 1_000], NETWORK, ALICE, b"\xd1" * 32, BOB, b""])
     hello = decode_hello(data)
     assert hello.tunnel_target == BOB and hello.encode() == data
 
@@ -401,7 +401,7 @@ def test_ping_is_answered_and_keeps_its_link(name: str, token: int) -> None:
 
 
 def test_frame_is_the_link_version_and_a_message() -> None:
-    assert BLOCKS["frame"] == b"\x05" + BLOCKS["Goodbye"] == FRAME_PREFIX + BLOCKS["Goodbye"]
+    assert BLOCKS["frame"] == b"\x06" + BLOCKS["Goodbye"] == FRAME_PREFIX + BLOCKS["Goodbye"]
 
 
 def test_messages_for_trade_totals_follow_the_specification() -> None:

@@ -286,7 +286,7 @@ async def test_slowly_sent_frame_closes_link(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("frame", [b"\x05\xff", bytes(262_145)], ids=["no message", "too long"])
+@pytest.mark.parametrize("frame", [b"\x06\xff", bytes(262_145)], ids=["no message", "too long"])
 async def test_violations_reduce_connection_rate_limit_of_source(
     attacked: Attack, frame: bytes
 ) -> None:

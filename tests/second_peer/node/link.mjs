@@ -6,7 +6,7 @@ import { decode, EMPTY, encode, join, need, pack, verify } from "./codec.mjs";
 
 const HOST = "127.0.0.1";
 const [DIALLER, LISTENER] = [0, 1];
-const VERSION = 5;
+const VERSION = 6;
 const PROCESS = crypto.randomBytes(8);
 const framed = (bytes) => join(pack(bytes.length, 4), bytes);
 

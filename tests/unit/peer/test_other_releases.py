@@ -16,7 +16,7 @@ from gossipbook.peer.wait_notices import WaitCauses
 
 pytestmark = virtual_time
 
-NEXT_GOODBYE = b"\x06\x81\x0b"
+NEXT_GOODBYE = b"\x07\x81\x0b"
 
 
 async def send_other_frame(network, number, *, dial, frame=NEXT_GOODBYE, **options):

@@ -191,7 +191,7 @@ def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> lis
     with open(path, "wb") as file:
         options = {"seals": peer.final_seals, "checkpoint": first if first.number else None}
         write_tape(file, peer.genesis, replica.merged_entries(), book_root=root, **options)
-    assert path.read_bytes().startswith(b"gossipbook tape 5\n")
+    assert path.read_bytes().startswith(b"gossipbook tape 6\n")
     assert replay_tape(
         str(path), check_signatures=False, trades=trades, final_only=final_only, as_json=True
     )

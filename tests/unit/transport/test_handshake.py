@@ -40,7 +40,7 @@ BYTES_32 = b"\x58\x20"
 """The CBOR header of a 32-byte string."""
 
 
-FIELDS = [0, [5], OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1"]
+FIELDS = [0, [6], OPEN.network_id, ALICE.peer_id, NONCE, BOB.peer_id, b"h:1"]
 SIGNATURE = bytes(range(64))
 
 
@@ -50,7 +50,7 @@ SIGNATURE = bytes(range(64))
         (
             HELLO.encode(),
             b"\x87\x00"  # an array of seven, the first a 0
-            b"\x81\x05"  # versions: [5]
+            b"\x81\x06"  # versions: [6]
             + b"".join(BYTES_32 + field for field in FIELDS[2:6])
             + b"\x43h:1",
         ),
@@ -151,7 +151,7 @@ def test_member_of_same_network_is_admitted() -> None:
                 OtherRelease,
                 "Stop the older one, install the other's release, and start it again",
             )
-            for versions in [(1, 2, 3), (4,), (6,), (4, 5), (1_000,), (6, 1_000)]
+            for versions in [(1, 2, 3), (5,), (7,), (5, 6), (1_000,), (7, 1_000)]
         ],
     ],
 )
@@ -165,7 +165,7 @@ def test_inadmissible_hello_gets_refusal_with_reason(
     )
 
 
-@pytest.mark.parametrize("versions", [(5,), (5, 1_000)])
+@pytest.mark.parametrize("versions", [(6,), (6, 1_000)])
 def test_link_and_tunnel_of_this_version_are_accepted(versions: tuple[int, ...]) -> None:
     hello = Hello(CLOSED.network_id, ALICE.peer_id, NONCE, versions=versions)
     check_hello(hello, CLOSED, is_admitted=CLOSED.is_member(hello.peer_id))

@@ -139,7 +139,7 @@ async def test_secret_is_not_sent_to_an_impostor(trick, error):
 async def test_guest_of_another_release_is_reported_even_if_it_sends_no_request():
     async with gb.TlsTransport("127.0.0.1:0").open(GENESIS, ANN) as endpoint:
         endpoint.guest_handler, endpoint.on_other_release = Recorder(), (hosts := []).append
-        knock = encode_frame(Knock(PIN, b"link 6:" + bytes(25)))
+        knock = encode_frame(Knock(PIN, b"link 7:" + bytes(25)))
         tls, _, answer = await knock_at(parse(endpoint.address.decode()), knock)
         tls.close()
-    assert decode_frame(answer).nonce.startswith(b"link 5:") and hosts == ["127.0.0.1"]
+    assert decode_frame(answer).nonce.startswith(b"link 6:") and hosts == ["127.0.0.1"]
