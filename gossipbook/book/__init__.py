@@ -5,7 +5,7 @@ to logs, peers, clocks or randomness, and the engines of different markets are i
 
 Modules, in reading order::
 
-    inputs                    commands.py, order_types.py, payload.py
+    inputs                    commands.py, order_types.py, payload.py, annotated.py
     outputs                   events.py
     the rules of matching     matching.py, repeats.py
     the resting orders        engine_state.py, order_book.py, level.py, expired.py

@@ -78,6 +78,8 @@ class Call(NamedTuple):
     commands: tuple[Instruction, ...]
     """All commands of its call, with 0 for each expiry and target."""
     position: int
+    digest: int | None = 0
+    """Of the expiries; None if that is unknown."""
 
 
 def log_with(seq: int) -> int:
@@ -158,14 +160,28 @@ class NaiveMarket:
     # Repeats.
 
     def _repeated_by(self, key: Key, command: Placement | Replacement, call: Call) -> Key | None:
-        """Return the earliest equal command of the key, if that is in another log."""
+        """Return the command of another log that this one repeats, if there is one."""
         reached = None
         if isinstance(command, Replacement):
             reached = self._reached(key, command.target_seq, command.target_index)
+        alike = [
+            (other, its_call.digest)
+            for other, its_call, its_target in self.calls
+            if (other[0], its_call[:3], its_target) == (key[0], call[:3], reached)
+        ]
+        plain = [other for other, digest in alike if not digest]
+        if call.digest == 0:
+            candidates = plain[:1]
+        elif call.digest is None:
+            candidates = plain[:1] + [other for other, digest in alike if digest][:1]
+        else:
+            candidates = [other for other, digest in alike if digest is None][:1]
+            candidates += [other for other, digest in alike if digest == call.digest][:1]
+        for other in candidates:
+            if log_with(other[1]) != log_with(key[1]):
+                return other
         self.calls.append((key, call, reached))
-        equal = (other for other, *rest in self.calls if rest == [call, reached])
-        earliest = next(other for other in equal if other[0] == key[0])
-        return None if log_with(earliest[1]) == log_with(key[1]) else earliest
+        return None
 
     def _reached(self, key: Key, seq: int, index: int) -> Key:
         named = (key[0], seq, index)

@@ -83,7 +83,11 @@ def test_peers_agree_on_a_generated_history_of_several_logs(seed: int, tmp_path:
     async def story(peer: gb.Peer, node: NodePeer) -> None:
         for entry in entries.values():
             tag, payload = int.from_bytes(entry.author[:-32], "little"), cbor2.loads(entry.payload)
-            await node("submit", seed=seeds[entry.key], tag=tag, hlc=entry.hlc, payload=payload)
+            digests = []
+            if entry.kind == 2:
+                payload, digests = cbor2.loads(payload[0]), payload[1]
+            signer = {"seed": seeds[entry.key], "tag": tag, "hlc": entry.hlc}
+            await node("submit", payload=payload, digests=digests, **signer)
         await dial(node, peer)
         assert 27 in await agreed_outcomes(peer, node)
 

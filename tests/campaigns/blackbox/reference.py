@@ -17,7 +17,8 @@ from reference.replay import naive_replay
 from reference.revisions import RevisedMarket
 
 import gossipbook as gb
-from gossipbook.book.payload import Instruction, decode_calls
+from gossipbook.book.annotated import decode_entry
+from gossipbook.book.payload import Instruction
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
 from gossipbook.log.ids import numbered
 from gossipbook.log.seal import NO_SEAL
@@ -279,9 +280,7 @@ def _seals_up_to(tap: Tap, seal_id: bytes) -> list:
 
 
 def _commands_in(entry: Entry, revisions: tuple[gb.Market, ...]) -> list[Logged]:
-    if entry.kind != KIND_COMMANDS:
-        return []
-    instructions, client_ids = decode_calls(entry.payload, len(revisions))
+    instructions, client_ids, _ = decode_entry(entry.kind, entry.payload, len(revisions))
     key, number = numbered(entry.author, entry.seq)
     return [
         Logged(

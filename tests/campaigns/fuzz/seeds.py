@@ -374,6 +374,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "statements": _statements,
     "word": _last_words,
     "payload": _payloads,
+    "annotated": lambda: [encode([encode_payload(ORDERS), [7] * len(ORDERS)])],
     "row": _rows,
     "tape": _tapes,
     "handshake": _handshakes,

@@ -24,6 +24,7 @@ from reference.authors import GENESIS
 from support.approvals import decoded_meaning
 from support.geneses import with_witness_terms
 
+from gossipbook.book.annotated import decode_entry
 from gossipbook.book.commands import LimitOrder
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
@@ -45,6 +46,7 @@ from gossipbook.genesis import Genesis
 from gossipbook.genesis.member_names import is_member_name, normalized_name
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import (
+    KIND_ANNOTATED,
     NO_ENTRY,
     Entry,
     EntryId,
@@ -252,6 +254,16 @@ def payload(data: bytes) -> None:
     assert again == data, "accepted a non-canonical encoding"
     assert decode_calls(data, 3) == (instructions, client_ids)
     assert all(order.market < 2 for order in instructions), "an order in an unknown market"
+
+
+def annotated(data: bytes) -> None:
+    """Check that an annotated payload is canonical, and has a digest for each command."""
+    try:
+        decoded = decode_entry(KIND_ANNOTATED, data, 2)
+    except EncodingError:
+        return
+    assert decoded.encode() == (KIND_ANNOTATED, data), "accepted a non-canonical encoding"
+    assert len(decoded.digests) == len(decoded.commands), "a command without a digest"
 
 
 def row(data: bytes) -> None:
@@ -526,7 +538,8 @@ TARGETS: dict[str, Target] = {
     "approval": Target(approval, 256, 10),
     "statements": Target(statements, 512, 10),
     "word": Target(last_word, 320, 20),
-    "payload": Target(payload, 512, 70),
+    "payload": Target(payload, 512, 60),
+    "annotated": Target(annotated, 512, 10),
     "row": Target(row, 512, 20),
     "tape": Target(tape, 4_096, 40),
     "handshake": Target(handshake, 512, 60),

@@ -1,10 +1,11 @@
 """Generated histories in which the logs of a key repeat each other's calls.
 
-A history has batches, cancels and replacements that name repeats or later orders, backdated entries
-and forks, in markets with funds, caps and hours. Each replica receives its own copies of the
-entries in its own order, packs, and restarts from a cache. Whenever it has applied what it holds,
-it must agree with the reference model. Replicas must also agree at each cut, since peers report a
-``Divergence`` otherwise, and none may rebuild an engine.
+A history has batches, cancels and replacements that name repeats or later orders, calls that differ
+only in their expiries or digests, backdated entries and forks, in markets with funds, caps and
+hours. Each replica receives its own copies of the entries in its own order, packs, and restarts
+from a cache. Whenever it has applied what it holds, it must agree with the reference model.
+Replicas must also agree at each cut, since peers report a ``Divergence`` otherwise, and none may
+rebuild an engine.
 """
 
 from collections import Counter, deque
@@ -16,13 +17,13 @@ from support.old_replicas import net_events
 from support.tiny_windows import SIZES_BY_SEED, tiny_windows
 
 import gossipbook as gb
+from gossipbook.book.annotated import MAX_DIGEST, EntryCommands
 from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY
 from gossipbook.book.payload import (
     Cancellation,
     Instruction,
     Placement,
     Replacement,
-    encode_payload,
 )
 from gossipbook.book.streaming import StreamingMarket
 from gossipbook.finality.continuation.packed_end import EndingReplica
@@ -92,6 +93,7 @@ class History:
         self._calls = {first.author: [] for first in firsts}
         self._orders = {first.author: [] for first in firsts}
         self._has_rising_ids = random.random() < 0.5
+        self._plain_share = random.choice((0, 0.5, 0.5, 1))  # of entries without digests
 
     def draw(self, size: int) -> list[Entry]:
         random, entries = self._random, []
@@ -106,15 +108,19 @@ class History:
         return entries
 
     def _write(self, log: TestAuthor, time_ms: int, count: int) -> Entry:
-        key, commands, client_ids = log.keypair.peer_id, [], []
+        key, commands, client_ids, digests = log.keypair.peer_id, [], [], []
         for _ in range(self._random.choice((1, 1, 1, 2, 3))):
             client_id, call = self._call(log, time_ms, count)
             commands += call
             client_ids += [client_id] * len(call)
+            digests += [self._random.choice((0, 0, 1, 1, MAX_DIGEST))] * len(call)
         for index, command in enumerate(commands):
             if isinstance(command, Placement):
                 self._orders[key].append((command, log.number(len(log.entries)), index))
-        return log.write(hlc=at(time_ms), payload=encode_payload(commands, client_ids))
+        if self._random.random() < self._plain_share:
+            digests = []
+        kind, payload = EntryCommands(commands, client_ids, digests).encode()
+        return log.write(hlc=at(time_ms), kind=kind, payload=payload)
 
     def _call(self, log: TestAuthor, time_ms: int, count: int) -> tuple[int, list[Instruction]]:
         random, calls = self._random, self._calls[log.keypair.peer_id]
@@ -137,9 +143,10 @@ class History:
             twins = [place for order, *place in orders if named and order[:5] == named[0][:5]]
             seq, index = self._random.choice(twins or [command[1:3]])
             command = command._replace(target_seq=seq, target_index=index)
-        if getattr(command, "expires_ms", 0):
-            return command._replace(expires_ms=self._expiry(time_ms))
-        return command
+        if isinstance(command, Cancellation) or command.price == 0:
+            return command
+        has_expiry = self._random.random() < (0.8 if command.expires_ms else 0.2)
+        return command._replace(expires_ms=self._expiry(time_ms) if has_expiry else 0)
 
     def _command(self, log: TestAuthor, time_ms: int) -> Instruction:
         random, orders = self._random, self._orders[log.keypair.peer_id]

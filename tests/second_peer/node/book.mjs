@@ -1,7 +1,7 @@
 // Matching and the book root: wire.md sections 4 and 12.
 import { EMPTY, H, hex, join, max, merkle, min, pack, split, unhex, ZERO } from "./codec.mjs";
 import { keyOf, numberOf, tagOf } from "./logs.mjs";
-import { BUY, CANCEL, FOK, GTC, identity, POST, parse, REPLACE, SELL } from "./payload.mjs";
+import { BUY, CANCEL, commandsOf, FOK, GTC, identity, POST, REPLACE, SELL } from "./payload.mjs";
 
 const [CANCELS_RESTING, CANCELS_INCOMING] = [1n, 2n]; // the bits of a self-trade policy
 const [ACCEPTED, CANCELLED, KEPT, REQUEUED, REDUCED_TO_ZERO] = [0, 1, 2, 3, 4];
@@ -19,7 +19,7 @@ const sum = (list) => list.reduce((a, b) => a + b, 0n);
 class Market {
   sides = [[], []]; // resting orders, best first
   orders = new Map(); // every accepted order
-  earliest = new Map(); // of the equal commands, by their identity
+  alike = new Map(); // the commands that are no repeats, by their identity
   originals = new Map(); // of the orders that were rejected as repeats
   outcomes = [];
   trades = [];
@@ -55,9 +55,17 @@ class Market {
 
   isRepeat(command) {
     const name = identity(command, command.type === REPLACE && this.target(command));
-    if (!this.earliest.has(name)) this.earliest.set(name, command);
-    const original = this.earliest.get(name);
-    if (tagOf(original.seq) === tagOf(command.seq)) return false;
+    const alike = this.alike.get(name) ?? [];
+    const earliest = (test) => alike.find(({ digest }) => test(digest));
+    const plain = earliest((digest) => !digest);
+    let candidates = [null, command.digest].map((wanted) => earliest((it) => it === wanted));
+    if (command.digest === 0n) candidates = [plain];
+    if (command.digest === null) candidates = [plain, earliest(Boolean)];
+    const original = candidates.find((other) => other && tagOf(other.seq) !== tagOf(command.seq));
+    if (!original) {
+      this.alike.set(name, [...alike, command]);
+      return false;
+    }
     if (command.type !== REPLACE) this.originals.set(command.id, original);
     return true;
   }
@@ -258,9 +266,9 @@ function sideRoot(orders) {
 /** Match the merged entries from the start. There is no rollback. */
 export function replay(genesis, entries) {
   const markets = genesis.markets.map((fields) => new Market(fields));
-  for (const entry of entries.filter(({ kind }) => kind === 0n)) {
+  for (const entry of entries) {
     const [author, seq] = [hex(keyOf(entry.author)), numberOf(entry.author, entry.seq)];
-    entry.commands ??= parse(entry.payload, markets.length).map((c, index) => ({
+    entry.commands ??= commandsOf(entry, markets.length).map((c, index) => ({
       ...c,
       author,
       seq,

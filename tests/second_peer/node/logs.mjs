@@ -85,14 +85,14 @@ export class Logs {
     };
   }
 
-  sign(key, tag, hlc, payload) {
+  sign(key, tag, hlc, kind, payload) {
     const { author, entries } = this.of(logId(key.id, tag));
     const entry = this.entry(
       author,
       BigInt(entries.length),
       entries.at(-1)?.id ?? ZERO,
       hlc,
-      0n,
+      kind,
       EMPTY,
       payload,
     );
@@ -116,7 +116,7 @@ export class Logs {
     if (entry.seq > log.entries.length || same?.id.equals(entry.id)) return;
     need(verify(keyOf(entry.author), signed(entry.id), entry.signature), "a bad signature");
     need(
-      entry.kind <= 1n &&
+      entry.kind <= 2n &&
         entry.hlc >> 16n >= start &&
         entry.prev.equals(ZERO) === (entry.seq === 0n),
       "a bad header",

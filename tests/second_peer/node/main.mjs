@@ -20,10 +20,12 @@ const requests = {
   hangUp() {
     for (const link of peer.links) link.socket.destroy();
   },
-  submit({ payload, seed = process.argv[3], tag, hlc }) {
+  submit({ payload, digests, seed = process.argv[3], tag, hlc }) {
     keys[seed] ??= keypair(unhex(seed));
     const options = { key: keys[seed], tag: integers(tag), hlc: integers(hlc) };
-    peer.submit(encode(integers(payload)), options);
+    const plain = encode(integers(payload));
+    if (digests?.length) peer.submit(encode([plain, integers(digests)]), { ...options, kind: 2n });
+    else peer.submit(plain, options);
   },
   books() {
     const { root, markets } = peer.books();

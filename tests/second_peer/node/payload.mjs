@@ -5,6 +5,25 @@ export const [LIMIT, MARKET, CANCEL, REPLACE] = [0n, 1n, 2n, 3n];
 export const [BUY, SELL] = [0n, 1n];
 export const [GTC, IOC, FOK, POST] = [0n, 1n, 2n, 3n];
 
+/** The commands of an entry, each with its digest: null if that is unknown. */
+export function commandsOf({ kind, payload }, markets) {
+  if (kind === 0n)
+    return parse(payload, markets).map((command) => ({
+      ...command,
+      digest: command.call.commands.some(({ expires }) => expires) ? null : 0n,
+    }));
+  try {
+    const [plain, digests, ...rest] = decode(payload);
+    need(kind === 2n && Buffer.isBuffer(plain) && Array.isArray(digests) && !rest.length);
+    const commands = parse(plain, markets);
+    need(digests.length === commands.length);
+    need(digests.every((digest) => typeof digest === "bigint" && digest < 2n ** 32n));
+    return commands.map((command, index) => ({ ...command, digest: digests[index] }));
+  } catch {
+    return [];
+  }
+}
+
 /** The commands of a payload; none if any part of it is malformed. */
 export function parse(payload, markets) {
   try {
@@ -52,7 +71,7 @@ function terms({ type, market, side, price, lots, tif, reduceBy }) {
   return join(fields.map((field, i) => pack(field, i ? 8 : 1)));
 }
 
-/** What equal orders, or equal replaces of this target, have in common. */
+/** What alike orders, or alike replaces of this target, have in common. */
 export function identity({ type, author, call, position }, target) {
   call.hash ??= H("call", unhex(author), pack(call.clientId, 8), call.commands.map(terms));
   let fingerprint = pack((call.hash.readBigUInt64BE() + BigInt(position)) % 2n ** 64n, 8);

@@ -43,12 +43,12 @@ export class Peer {
   }
 
   /** Sign and push a payload. A test may choose the key, the tag of its log, and the timestamp. */
-  submit(payload, { key = this.key, tag, hlc } = {}) {
+  submit(payload, { key = this.key, tag, hlc, kind = 0n } = {}) {
     hlc ??= max(
       now() << 16n,
       (this.logs.merged((now() + 251n) << 16n).at(-1)?.effective ?? 0n) + 1n,
     );
-    const entry = this.logs.sign(key, tag, hlc, payload);
+    const entry = this.logs.sign(key, tag, hlc, kind, payload);
     this.logs.add(entry);
     for (const link of this.links) link.send(KIND.News, 0, join(), encodeRun([entry]));
   }

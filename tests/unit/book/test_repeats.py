@@ -22,10 +22,11 @@ class Book:
     def __init__(self, market=MARKET):
         self.engine = MatchingEngine(market)
 
-    def call(self, number, client_id, *commands, author=ANN):
+    def call(self, number, client_id, *commands, author=ANN, digest=None):
         """Apply an entry with one call, and return the outcome of each command."""
         outcomes = []
-        marked = with_call_ids(author, commands, [client_id] * len(commands))
+        digests = [] if digest is None else [digest] * len(commands)
+        marked = with_call_ids(author, commands, [client_id] * len(commands), digests)
         for index, command in enumerate(marked):
             self.engine.apply((author, number, index), command, 1_000)
             event = self.engine.outcome((author, number, index))
@@ -86,10 +87,45 @@ def test_other_id_other_key_and_no_id_make_no_repeat():
     assert book.call(SECOND, 7, buy(5), author=BOB) == ["Accepted"]
 
 
-def test_expiry_does_not_tell_calls_apart():
+def test_expiries_without_digests_do_not_tell_calls_apart():
     book = Book()
     book.call(FIRST, 7, buy(5)._replace(expires_ms=9_000))
     assert book.call(SECOND, 7, buy(5)._replace(expires_ms=9_500)) == ["repeated"]
+
+
+EXPIRING = buy(5)._replace(expires_ms=9_000)
+CALLS = {
+    "none": (buy(5), None),
+    "capped": (EXPIRING, 0),
+    "unknown": (EXPIRING, None),
+    "hour": (EXPIRING, 1),
+    "day": (EXPIRING, 2),
+}
+
+
+def outcomes_of(book, *calls):
+    return [book.call(log, 7, CALLS[name][0], digest=CALLS[name][1])[0] for log, name in calls]
+
+
+@pytest.mark.parametrize("second", CALLS)
+@pytest.mark.parametrize("first", CALLS)
+def test_digests_tell_calls_apart_and_unknown_expiries_match_any(first, second):
+    names = {first, second}
+    is_repeat = len(names) == 1 or "unknown" in names or names == {"none", "capped"}
+    outcomes = outcomes_of(Book(), (FIRST, first), (SECOND, second))
+    assert outcomes == ["Accepted", "repeated" if is_repeat else "Accepted"]
+
+
+def test_repeat_with_unknown_expiries_is_no_original():
+    calls = (FIRST, "hour"), (SECOND, "unknown"), (THIRD, "day"), (SECOND + 1, "day")
+    book = Book()
+    assert outcomes_of(book, *calls) == ["Accepted", "repeated"] * 2
+    assert book.engine.original_of((ANN, SECOND + 1, 0)) == (ANN, THIRD, 0)
+
+
+def test_candidate_in_the_same_log_hides_no_other():
+    calls = (FIRST, "none"), (SECOND, "hour"), (FIRST + 1, "unknown")
+    assert outcomes_of(Book(), *calls) == ["Accepted", "Accepted", "repeated"]
 
 
 def test_batch_is_repeated_only_as_a_whole():

@@ -90,7 +90,7 @@ def test_largest_header_fits_size_limit() -> None:
         (3, NO_ENTRY),  # no prev with seq 1
         (3, b"p" * 33),
         (4, b""),  # hlc
-        (5, 2),  # kind
+        (5, 3),  # kind
         (6, MAX_PAYLOAD_BYTES + 1),
         (7, b"h" * 16),
     ],
@@ -135,7 +135,7 @@ def test_encoding_of_consecutive_entries_stores_the_author_once() -> None:
         (2, b"p" * 32),  # a prev at seq 0
         (2, b""),
         (3, b""),  # hlc
-        (4, 2),  # kind
+        (4, 3),  # kind
         (5, 3),  # dependencies
         (5, b"n" * 39),
         (5, dependency(b"n", 0)),  # an empty log
