@@ -60,7 +60,11 @@ IN_PROCESS = {
         },
     ),
     "repeats": Campaign(
-        "a key's logs repeat each other's calls", {"usual": "simulated.repeats:play_history"}
+        "a key's logs repeat each other's calls",
+        {
+            "usual": "simulated.repeats:play_history",
+            "continued": "simulated.continued_repeats:play_continuation",
+        },
     ),
     "black-box": Campaign(
         "50 or 100 schedules per seed, around programs on real peers",

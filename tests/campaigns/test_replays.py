@@ -28,6 +28,7 @@ FIXED = {
     "ledger --variant=usual": 6,
     "ledger --variant=listings": 9,
     "repeats --variant=usual": 100,
+    "repeats --variant=continued": 300,
     "black-box --variant=usual --size=40": 1,  # with fewer than 25 cases, none has a runaway bot
     "black-box --variant=tiny --size=8": 3,
     "black-box --variant=funds --size=10": 1,

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import asynccontextmanager
+from datetime import timedelta
 
 import pytest
 import trio
@@ -10,6 +11,7 @@ from support.laptops import GENESIS, ask, bid, bids_at, log_count, open_laptops
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.book.commands import number_of
 from gossipbook.gossip.signing import own_log
 from gossipbook.log.ids import FIRST_FURTHER_NUMBER
 
@@ -169,6 +171,76 @@ async def test_unsent_entry_of_the_first_log_survives_another_laptop(tmp_path):
             async with shop.visit(name):
                 pass
         assert bids_at(shop.ann) == [1, 3, 4]
+
+
+async def job(peer):
+    """Leave a bid for 7 at 4, and return the id that this run has got for it."""
+    order = gb.LimitOrder("TEA", "buy", price=3, quantity=9, expires=timedelta(days=1))
+    receipt = await peer.submit(order, client_id=3)
+    await peer.submit(gb.ReplaceOrder(receipt.order_id, price=4, reduce_by=2), client_id=4)
+    await peer.submit(ask(99, 1_000), client_id=5)
+    return receipt.order_id
+
+
+@pytest.mark.parametrize("repeat", ["merged", "merged, store lost", "unsent"])
+async def test_job_counts_once_and_the_id_of_its_repeat_reaches_the_original(open_shop, repeat):
+    async with open_shop() as shop:
+        shop.laptops.copy("bob", "backup")
+        async with shop.visit() as bob:
+            original = await job(bob)
+        shop.laptops.copy("backup", "bob")
+        shop.laptops.reboot()
+        shop.laptops.network.partition([shop.ann])
+        repeat_id = await job(await shop.laptops.start("bob", key=shop.key, alone=True))
+        await shop.laptops.stop("bob")
+        shop.laptops.network.heal()
+        if repeat != "unsent":
+            async with shop.visit():
+                assert shop.ann.order(repeat_id).reason == "repeated"
+        await shop.continue_network(checkpoint_every=4)
+        if repeat == "merged, store lost":
+            shop.laptops.lose_store("bob")
+            await shop.prune()
+
+        async with shop.visit() as bob:
+            assert bids_at(shop.ann) == [1, 2, 4] and shop.ann.order(original).remaining == 7
+            assert (await bob.receipts(3))[0].order_id == original
+            for _ in "call", "retry":
+                await bob.submit(gb.ReplaceOrder(repeat_id, reduce_by=1), client_id=6)
+            await shop.prune()
+            assert shop.ann.order(original).remaining == 6
+        await shop.continue_network(checkpoint_every=4)
+        bob = await shop.laptops.start("bob", "ann", key=shop.key, checkpoint=shop.checkpoint)
+        await bob.wait_until_final(await bob.submit(gb.CancelOrder(repeat_id), retry=True))
+        assert bids_at(bob) == [1, 2]
+
+
+async def test_order_numbers_go_on(open_shop):
+    async with open_shop() as shop:
+        await shop.continue_network()
+        bob = await shop.bob()
+        await bob.place(bid(3))
+        assert [number_of(order.order_id) for order in bob.book("TEA").orders] == ["3", "2", "1"]
+
+
+async def test_old_ids_of_a_first_log_that_must_skip_numbers_name_no_other_orders(tmp_path, caplog):
+    async with open_laptops(tmp_path) as laptops:
+        shop = Shop(laptops, has_first_log=True)
+        shop.ann = await laptops.start("ann", alone=True)
+        async with shop.visit(is_offline=True) as bob:
+            receipts = [await bob.submit(bid(price)) for price in (1, 2, 3)]
+        async with shop.visit("laptop") as laptop:
+            await laptop.submit(bid(4))
+        await shop.continue_network()
+        async with shop.visit() as bob:
+            assert bids_at(shop.ann) == [1, 2, 3, 4]
+            assert any("lacks 3 entries" in message for message in caplog.messages)
+            with pytest.raises(gb.OrderVoided, match="with a new id"), trio.fail_after(10):
+                await bob.wait_until_final(receipts[0])
+        for receipt, left in zip(receipts, ([2, 3, 4], [3, 4], [4]), strict=True):
+            async with shop.visit() as bob:
+                await bob.submit(gb.CancelOrder(receipt.order_id))
+                assert bids_at(bob) == left
 
 
 @pytest.mark.parametrize("follows_first", [False, True])

@@ -6,6 +6,6 @@ way on for one that has none.
 Modules, in reading order::
 
     the witnesses' final vote states  last_word.py
-    the next network                  state.py, packed_end.py, names.py, patience.py
+    the next network                  state.py, packed_end.py, inheriting.py, names.py, patience.py
     a peer's store in that network    migration.py, losses.py
 """

@@ -10,9 +10,10 @@ The result must equal that of ``SealedReplica.seal`` and ``Checkpointer.make`` b
 it decides the id of the next network.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
+from typing import TypeAlias
 
 from gossipbook.book.accounts import NOTHING, AuthorTotals, add_totals
 from gossipbook.book.events import OrderStatus
@@ -27,6 +28,7 @@ from gossipbook.log.ids import LogId
 from gossipbook.log.seal import Seal
 from gossipbook.replica.calls import calls_in
 from gossipbook.replica.checkpoint import Checkpoint, LogSnapshot, root_of
+from gossipbook.replica.inheritance import Inherited
 from gossipbook.replica.packed.history import PackedHistory
 from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
@@ -35,9 +37,14 @@ from gossipbook.util.progress import Progress, tracked
 SPARE_CALLS = 4_096
 """The number of calls by which the index may outgrow twice what its last pruning has left."""
 
+OnEntry: TypeAlias = Callable[[Entry], None]
+
 
 class EndingReplica(SealedReplica):
     """A replica with sealed history for a network without witnesses, whose operators seal it."""
+
+    inherited: Mapping[PeerId, Inherited] = {}
+    """What the keys inherit in a continuation, once the history is sealed."""
 
     def may_write(self, author: LogId) -> bool:
         """A key may still have several logs."""
@@ -61,15 +68,17 @@ class EndingReplica(SealedReplica):
         self.apply_pending(now_us=0, local_ms=local_ms, at_once=True)
 
 
-def sealable(packed: PackedReplica, seal: Seal, progress: Progress | None) -> EndingReplica:
+def sealable(
+    packed: PackedReplica, seal: Seal, progress: Progress | None, *, on_entry: OnEntry
+) -> EndingReplica:
     """Return a replica with the same entries, at the checkpoint after the first ``seal``. That must
     be undated, and cover exactly the applied entries. If the history is too short for a checkpoint,
-    the replica has yet to commit the seal.
+    the replica has yet to commit the seal. Otherwise ``on_entry`` gets those with client ids.
     """
     ending = EndingReplica(packed.genesis, packed.settings, owner=packed.owner)
     checkpoint = packed.checkpoints[0]
     if seal.logs and _is_checkpoint_due_after(seal, packed):
-        checkpoint = _checkpoint_after(seal, packed, progress)
+        checkpoint = _checkpoint_after(seal, packed, progress, on_entry)
         markets = packed_markets(packed, is_sealed=True)
         ending.pruned_history.advance(seal.number, markets, packed.genesis)
     ending.take_over(packed, checkpoint)
@@ -77,12 +86,14 @@ def sealable(packed: PackedReplica, seal: Seal, progress: Progress | None) -> En
 
 
 def _is_checkpoint_due_after(seal: Seal, replica: Replica) -> bool:
-    counts = map(replica.command_count, _covered(seal, replica))
+    counts = map(replica.command_count, covered(seal, replica))
     every = replica.genesis.checkpoint_every
     return CheckpointInterval(every).add(islice(counts, every))  # each counts at least as one
 
 
-def _checkpoint_after(seal: Seal, replica: Replica, progress: Progress | None) -> Checkpoint:
+def _checkpoint_after(
+    seal: Seal, replica: Replica, progress: Progress | None, on_entry: OnEntry
+) -> Checkpoint:
     genesis, (first,) = replica.genesis, replica.checkpoints
     state = replace(
         first.state(genesis),
@@ -93,24 +104,27 @@ def _checkpoint_after(seal: Seal, replica: Replica, progress: Progress | None) -
             LogSnapshot(author, replica.logs[author].begin_at(length), False)
             for author, length, _ in seal.logs
         ),
-        calls=tuple(_retained_calls(seal, replica, progress)),
+        calls=tuple(_retained_calls(seal, replica, progress, on_entry)),
     )
     books = [replica.market(market.symbol).engine.snapshot() for market in genesis.markets]
     return Checkpoint(seal.number, (), (state.encode(), *books), ())
 
 
-def _retained_calls(seal: Seal, replica: Replica, progress: Progress | None) -> SealedCalls:
+def _retained_calls(
+    seal: Seal, replica: Replica, progress: Progress | None, on_entry: OnEntry
+) -> SealedCalls:
     """Return the calls that the checkpoint retains. Pruning on the way drops none of them, since it
     uses the final books.
     """
     engines = [replica.market(market.symbol).engine for market in replica.genesis.markets]
     resting = {key for engine in engines for key in engine.resting_keys()}
-    entries = _covered(seal, replica)
+    entries = covered(seal, replica)
     calls, limit = SealedCalls(()), SPARE_CALLS
     total = sum(log.length for log in seal.logs)
     for entry in tracked(progress, entries, "sealing the history", total):
         if replica.command_count(entry) and entry.client_ids:
             calls.add(calls_in(entry))
+            on_entry(entry)
         if len(calls) > limit:
             calls.prune(resting=resting, is_closed=replica.is_closed)
             limit = 2 * len(calls) + SPARE_CALLS
@@ -118,7 +132,8 @@ def _retained_calls(seal: Seal, replica: Replica, progress: Progress | None) -> 
     return calls
 
 
-def _covered(seal: Seal, replica: Replica) -> Iterator[Entry]:
+def covered(seal: Seal, replica: Replica) -> Iterator[Entry]:
+    """Yield the entries of a first seal, log by log."""
     for author, length, _ in seal.logs:
         yield from islice(replica.logs[author].stream(), length)
 

@@ -5,7 +5,8 @@ from datetime import timedelta
 import pytest
 import trio
 from compatibility.previous import PREVIOUS_RELEASE
-from compatibility.upgrade.mixed_network import NAMES, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, mixed_network
+from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -15,6 +16,7 @@ pytestmark = [pytest.mark.long, virtual_time]
 RELEASE = PREVIOUS_RELEASE
 PAIR, WITNESSES = NAMES[:2], NAMES[:4]
 HOUR = timedelta(hours=1)
+EQUAL_PEERS = {"members": PAIR, "witnesses": 0, "checkpoint_every": 16_384}
 
 
 async def test_trades_become_final_after_the_upgrade_and_0_16_refuses_the_stores(old, tmp_path):
@@ -44,10 +46,25 @@ async def bid_after_lost_store(network, version, expires):
 
 
 async def test_calls_of_0_16_keep_their_outcomes_and_their_repeats(old, tmp_path):
-    async with mixed_network(old, tmp_path, members=PAIR, witnesses=0) as network:
+    async with mixed_network(old, tmp_path, **EQUAL_PEERS) as network:
         assert (await bid_after_lost_store(network, old, HOUR)).state == "open"
         assert (await bid_after_lost_store(network, old, None)).reason == "repeated"
         root = network["bob"].root
         await network.upgrade("bob")
         assert network["bob"].root == root
         assert (await bid_after_lost_store(network, gb, HOUR)).reason == "repeated"
+
+
+async def test_continuation_of_0_16_is_computed_again_with_its_id(old, tmp_path):
+    async with mixed_network(old, tmp_path, **EQUAL_PEERS) as network:
+        original = await bid_after_lost_store(network, old, None)
+        await bid_after_lost_store(network, old, None)
+        await network.stop(*PAIR)
+        terms = old.Genesis.load(network.file).changed(witnesses=[KEYS["alice"]])
+        file = tmp_path / "next.network"
+        old.continue_network(network.store_of("alice"), file, terms)
+    store, transport = network.store_of("bob"), gb.MemoryNetwork().transport("bob")
+    async with gb.open_peer(
+        gb.Genesis.load(file), keypair(2), store=store, transport=transport
+    ) as bob:
+        assert bob.order(str(original.order_id)).state == "open"  # with no link to fetch it
