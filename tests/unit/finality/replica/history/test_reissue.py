@@ -1,11 +1,14 @@
 """Unsent entries get their places in the first log of a continuation, and are signed once."""
 
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.authors import GENESIS, TestAuthor, at, buy, sell
 
 from gossipbook.book.payload import Cancellation, Replacement, decode_calls, encode_payload
+from gossipbook.finality.continuation import inheriting
 from gossipbook.finality.continuation.migration import continue_store, follow
 from gossipbook.finality.replica.history.reissue import ReissuedEntry, ReissueQueue
 from gossipbook.finality.replica.replica import SealedReplica
@@ -39,7 +42,7 @@ class Story:
         self.genesis, self.state = made.genesis, made.write.checkpoint.with_metadata(b"")
         self.log = SealedReplica(self.genesis, checkpoint=self.state).head(self.key)
         self.signer = TestAuthor(2, self.genesis)
-        self.signer.entries = self.first.entries[: self.log.length]
+        self.signer.entries = [SimpleNamespace(id=self.log.head_id)] * self.log.length
 
     def follower(self, *held):
         """Return the checkpoint that a store with these entries has once it has the first state."""
@@ -56,13 +59,13 @@ class Story:
         queue = replica.pruned_history.to_reissue
         while most and (due := queue.next(len(self.signer.entries))):
             assert due == queue.entries()[0]
-            replica.add([self.sign(due.payload)], local_ms=NOW_MS)
+            replica.add([self.sign(due.payload, due.kind)], local_ms=NOW_MS)
             most -= 1
         replica.apply_pending(now_us=0, local_ms=NOW_MS, at_once=True)
         return replica
 
-    def sign(self, payload):
-        return self.signer.write(payload=payload, hlc=at(5_000))
+    def sign(self, payload, kind=0):
+        return self.signer.write(kind=kind, payload=payload, hlc=at(5_000))
 
     @property
     def signed(self):
@@ -89,7 +92,7 @@ def test_entries_of_the_first_log_keep_their_seqs_and_bytes():
     entries.append(story.write(0, cancel(entries[1]), Cancellation(0, 9, 0)))
     story.continue_with(entries[0])
     story.run(story.follower(*entries))
-    assert [new.payload for new in story.signer.entries] == [old.payload for old in entries]
+    assert [new.payload for new in story.signer.entries[1:]] == [old.payload for old in entries[1:]]
 
 
 def test_targets_follow_their_orders_from_all_logs():
@@ -152,6 +155,44 @@ def test_client_id_of_an_included_call_with_other_terms_is_no_repeat():
     sent, unsent = story.write(1, buy(1), client_id=1), story.write(2, buy(2), client_id=1)
     story.continue_with(sent)
     assert bids(story.run(story.follower(unsent))) == [1, 2]
+
+
+def test_call_whose_order_rests_is_inherited_however_old(monkeypatch):
+    monkeypatch.setattr(inheriting, "LATEST_CALLS_BYTES", 40)  # two of these payloads
+    story = Story()
+    sent = [story.write(1, buy(1), client_id=1)]
+    sent += [story.write(1, Replacement(*cancel(sent[0]), n, 0, 0), client_id=n) for n in (2, 3, 4)]
+    repeat = story.write(2, buy(1), client_id=1)
+    story.continue_with(*sent)
+    calls = story.state.inheritance.get(story.key).calls
+    assert [call.payload for call in calls] == [sent[at].payload for at in (0, 2, 3)]
+    assert bids(story.run(story.follower(repeat))) == [4]
+
+
+def test_old_id_follows_its_order_when_another_store_comes_first():
+    story = Story()
+    unsent = story.write(1, buy(1))
+    old = cancel(unsent)[1:]
+    story.continue_with()
+    store = story.follower(unsent)
+    assert story.run(store, most=0).pruned_history.to_reissue.position_of(old) == old
+    story.sign(encode_payload([buy(9)]))
+    assert story.run(store).pruned_history.to_reissue.position_of(old) == (1, 0)
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_id_of_an_unsent_repeat_in_the_first_log_is_followed_unless_it_is_taken(is_taken):
+    story = Story()
+    original, repeat = story.write(1, buy(1), client_id=1), story.write(0, buy(1), client_id=1)
+    story.continue_with(original)
+    assert story.state.inheritance.get(story.key).skipped == range(1)
+    second = story.write(0, buy(1), client_id=1)
+    store = story.follower(repeat, second)
+    if is_taken:
+        story.sign(encode_payload([buy(9)]))
+    queue = story.run(store).pruned_history.to_reissue
+    assert queue.position_of((0, 0)) == cancel(original)[1:]
+    assert queue.position_of((1, 0)) == ((1, 0) if is_taken else cancel(original)[1:])
 
 
 def test_checkpoint_keeps_the_call_that_rests_and_not_its_repeat():
