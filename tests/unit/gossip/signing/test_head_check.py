@@ -7,11 +7,12 @@ from support.lies import ORDER, Club, trade_at
 from support.protocol_driver import Peer, outputs_of, ping
 
 import gossipbook as gb
+from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Ids
 from gossipbook.gossip.framework.interface import DropLink, TimerFired
 from gossipbook.gossip.overlay.peering import KeyInUse
-from gossipbook.gossip.overlay.pings import Ping
+from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.gossip.signing.head_check import CheckPhase, YourHead
 from gossipbook.gossip.signing.objections import MAX_COHORTS, LengthClaims
@@ -426,3 +427,26 @@ def test_remedy_prefers_missing_entries_to_a_full_peer_to_the_addresses():
     assert "This peer keeps trying." in str(peer.protocol.submit_obstacle())
     peer.receive(2, overstated(confirmation, None))
     assert "Wait until they are fetched." in str(peer.protocol.submit_obstacle())
+
+
+def test_linked_peer_in_its_grace_period_blames_no_address():
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    club.withhold(0, Pong)  # without a clock sample, the grace period runs in full
+    club.reboot(1)
+    club.run_for(0.5)
+    assert club.peers[1].submit_obstacle.endswith("may yet report more. Wait a few seconds")
+
+
+def test_linked_peer_without_the_first_state_of_a_continuation_says_so():
+    club = Club(2, witnesses=1)
+    club.run_for(1)
+    club.leave(1)
+    club.peers[0].place(ORDER)
+    club.leave(0)
+    network = club.continue_network(0)
+    club.withhold(0, Handovers)
+    for index in range(2):
+        club.restart(index, network=network)
+    club.run_for(3)
+    assert "has yet to fetch the first state" in club.peers[1].submit_obstacle
