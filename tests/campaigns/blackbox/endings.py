@@ -8,7 +8,7 @@ from campaigns.blackbox.history import require
 from support.endings import ENDINGS, ended_by
 
 import gossipbook as gb
-from gossipbook.log.entry import KIND_COMMANDS
+from gossipbook.log.entry import KIND_APPROVAL
 
 
 class Endings:
@@ -58,7 +58,7 @@ class Endings:
             return False  # they may have dropped what they had confirmed
         stored_length = stored.get(log.author, 0)
         sent_length = max(stored_length, log.sealed_length, *(head.length for head in heads))
-        return any(entry.kind == KIND_COMMANDS for entry in log.between(sent_length, log.length))
+        return any(entry.kind != KIND_APPROVAL for entry in log.between(sent_length, log.length))
 
     def check(self) -> None:
         self._is_checked = True

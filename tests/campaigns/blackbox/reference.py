@@ -19,7 +19,7 @@ from reference.revisions import RevisedMarket
 import gossipbook as gb
 from gossipbook.book.annotated import decode_entry
 from gossipbook.book.payload import Instruction
-from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Entry
+from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, Entry
 from gossipbook.log.ids import numbered
 from gossipbook.log.seal import NO_SEAL
 from gossipbook.market_data import Position
@@ -104,7 +104,7 @@ class Reference:
             if isinstance(outcome, gb.Rejected) and outcome.reason == "repeated"
         }
         self.listings = list(decode_approvals(entries, [Tag.LISTING]))
-        approvals = {entry.payload for entry in entries if entry.kind != KIND_COMMANDS}
+        approvals = {entry.payload for entry in entries if entry.kind == KIND_APPROVAL}
         length = len(self.seals) + len(entries) + sum(map(len, self.commands.values()))
         self.is_short = (
             length < genesis.checkpoint_every

@@ -11,7 +11,8 @@ from support.geneses import with_witness_terms
 from support.repetition import repeated
 
 import gossipbook as gb
-from gossipbook.book.payload import dated, decode_calls, to_instructions
+from gossipbook.book.annotated import decode_entry
+from gossipbook.book.payload import dated, to_instructions
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster
@@ -188,7 +189,7 @@ class Scenario:
             intended = {call.client_id: call.commands for call in program.calls}
             author = self.cluster.peers[program.index].peer_id
             for entry in self._log_of(author):
-                commands, client_ids = decode_calls(entry.payload, 1)
+                commands, client_ids, _ = decode_entry(entry.kind, entry.payload, 1)
                 for client_id in dict.fromkeys(client_ids):
                     placed[client_id] += 1
                     logged = tuple(

@@ -254,3 +254,17 @@ def test_original_is_the_taker_if_a_replacement_of_its_repeat_trades():
     book.call(SECOND, 7, buy(5))
     book.call(SECOND + 1, 0, Replacement(0, SECOND, 0, price=6, quantity=0, reduce_by=0))
     assert [trade.taker.seq for trade in book.engine.trades()] == [FIRST]
+
+
+def test_first_that_the_past_may_hide_is_not_replaced_by_a_later_one():
+    """The past need not show a command the first calls of its own log."""
+    earlier = Book()
+    outcomes_of(earlier, (FIRST, "hour"))
+    firsts = earlier.engine.applied_calls().firsts
+
+    def first_call(key, call_id):
+        return firsts.get((ANN, call_id)) if key[1] >= THIRD else None
+
+    book = Book()
+    book.engine.follow(Past(first_call=first_call))
+    assert outcomes_of(book, (SECOND, "day"), (FIRST + 1, "unknown")) == ["Accepted"] * 2
