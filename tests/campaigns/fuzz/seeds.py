@@ -222,6 +222,11 @@ def _payloads() -> Iterator[bytes]:
             yield from (entry.payload for entry in pool.entries_of(author, branch))
 
 
+def _annotated_payloads() -> Iterator[bytes]:
+    for digest in 0, 7, 2**32 - 1:
+        yield encode([encode_payload(ORDERS, [7] * len(ORDERS)), [digest] * len(ORDERS)])
+
+
 def _seals() -> Iterator[bytes]:
     yield SEAL.encode()
     yield UPGRADE_SEAL.encode()
@@ -374,7 +379,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "statements": _statements,
     "word": _last_words,
     "payload": _payloads,
-    "annotated": lambda: [encode([encode_payload(ORDERS), [7] * len(ORDERS)])],
+    "annotated": _annotated_payloads,
     "row": _rows,
     "tape": _tapes,
     "handshake": _handshakes,
