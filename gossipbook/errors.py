@@ -91,10 +91,11 @@ CLOSED = "this peer is closed; its `async with` block has ended"
 
 
 class IdentityForked(GossipbookError):
-    """This key has signed two different entries with the same sequence number (equivocation).
+    """This key has signed two different entries with the same sequence number (equivocation), and
+    cannot submit any more commands.
 
-    The key cannot submit any more commands. Either another process uses it, or an old backup of the
-    store was restored and written to. Only a network with witnesses bars a key.
+    Either another process uses it, or an old backup of the store was restored and written to. Only
+    a network with witnesses bars a key: a witness's at its first fork, and a member's at its 17th.
     """
 
 
@@ -120,10 +121,14 @@ class ClientIdTooOld(GossipbookError):
 
 
 class OrderVoided(GossipbookError):
-    """The order is void, because its author's log was closed before the order became final.
+    """The command is void, because its log has ended before it became final.
 
-    A log is closed when its author signs two conflicting histories or is removed from the network.
-    A continuation also closes all further logs, whose unsent orders are signed again with new ids.
+    A log ends when two copies of its author's store have signed, or the author is removed. A void
+    cancel or replacement leaves its order open. A continuation also ends all further logs, whose
+    unsent orders are signed again with new ids.
+
+    ``submit`` raises this for a ``ReplaceOrder`` of any order from before a fork, and refuses the
+    whole call. That order may still rest: cancel it.
     """
 
 

@@ -85,12 +85,19 @@ def test_two_correct_peers_converge_on_a_lossy_network_with_four_equivocators() 
     judge(cluster)
 
 
-def test_submit_by_a_forked_author_raises_identity_forked() -> None:
-    cluster = cluster_of(4, witnesses=1)
+def test_submit_by_a_forked_witness_raises_identity_forked() -> None:
+    cluster = cluster_of(4, witnesses=4)
     cluster.equivocate(3)
     cluster.run_for(3)
     with pytest.raises(gb.IdentityForked, match="new one"):
         cluster.submit(3, limit())
+
+
+def test_forked_member_goes_on_in_its_next_log() -> None:
+    cluster = cluster_of(4, witnesses=1)
+    cluster.equivocate(3)
+    cluster.run_for(3)
+    assert cluster.submit(3, limit()).order_id.seq == 2**48
 
 
 def test_forked_author_goes_on_in_another_log_without_witnesses() -> None:

@@ -411,18 +411,18 @@ async def test_running_two_copies_of_one_store_yields_a_fork_proof(tmp_path: Pat
         for proof in peers.proofs():
             assert (proof.author, proof.seq) == (peers.id("carol"), 2)
         for name in ("carol", "carol 2"):
-            with pytest.raises(gb.IdentityForked, match="another process uses it"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="two copies"):
                 await peers.running[name].submit(limit())
         await peers.trade("alice", "bob")  # other peers are unaffected
         await peers.crash("carol 2")
         await peers.converge()
         await peers.close("carol")
         carol = await peers.open("carol", contacts=[], alone=True)
-        with pytest.raises(gb.IdentityForked):  # the proof is in the store
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="two copies"):  # the proof is in the store
             await carol.submit(limit())
 
 
-async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path: Path) -> None:
+async def test_signing_alone_from_an_old_backup_waits_for_the_next_log(tmp_path: Path) -> None:
     """The peer is still writing its new entry to a slow disk when its earlier entries arrive."""
     async with stored_peers(tmp_path, "alice", "bob", genesis=ONE_LOG_EACH) as peers:
         await peers.trade("alice", "bob", turns=3)
@@ -432,13 +432,13 @@ async def test_signing_alone_from_an_old_backup_raises_identity_forked(tmp_path:
         await peers.converge()
         restore_backup(backup, await peers.close("alice"))
         alice = await peers.open("alice", alone=True, write_s=1.0)
-        with pytest.raises(gb.IdentityForked):
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="two copies"):
             await alice.submit(limit())
         await until(lambda: len(peers.proofs()) == 2, "both peers have the proof")
         await trio.sleep(3)
         await peers.close("alice")
         alice = await peers.open("alice", contacts=[], alone=True)
-        with pytest.raises(gb.IdentityForked):
+        with pytest.raises(gb.OwnHeadUnconfirmed, match="two copies"):
             await alice.submit(limit())
 
 

@@ -169,6 +169,7 @@ class Presence(FinalityComponent):
             key
             for key in self._volunteers_us
             if key not in self._seats and replica.may_write(key) and not replica.is_closed(key)
+            if not replica.awaits_next_log(key)  # as a witness, its fork would close the key
         ]
         return self._ranking.ordered(keys)
 

@@ -76,6 +76,8 @@ class PeerStatistics:
     relayed_bytes: int = 0
     overlapping_authors: int = 0
     """Authors with two logs that overlap in time (``LogsOverlap``)."""
+    void_commands: int = 0
+    """Commands of this key that it has reported as void, or perhaps void (``CommandsVoided``)."""
 
 
 @dataclass(frozen=True, slots=True)

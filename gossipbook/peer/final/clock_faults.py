@@ -55,7 +55,7 @@ def _presumed_lead(peer: PeerView) -> str | None:
     witnesses = sealed.membership.witnesses
     if not witnesses or peer.peer_id in witnesses or any(map(protocol.link_to, witnesses)):
         return None
-    waiting = peer.replica.first_unsealed(peer.peer_id)
+    waiting = peer.replica.first_unsealed(peer.replica.log_id_of(peer.peer_id))
     if waiting is None or waiting.time_ms <= sealed.time_ms:
         return None
     waited_us = (protocol.present_ms - waiting.time_ms) * 1_000

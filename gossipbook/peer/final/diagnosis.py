@@ -119,7 +119,8 @@ class Diagnosis:
 
     @property
     def _has_unsealed_entry(self) -> bool:
-        return self._finality.replica.first_unsealed(self._protocol.own_id) is not None
+        replica = self._finality.replica
+        return replica.first_unsealed(replica.log_id_of(self._protocol.own_id)) is not None
 
     def _stall(self, *, has_waited: bool) -> Cause:
         """Consensus has logged the stall, and has waited ten seconds before that. So an own

@@ -16,7 +16,12 @@ from gossipbook.finality.replica.roster import RosterProposal
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.genesis import Market, time_at
-from gossipbook.gossip.framework.events import FloodDetected, WitnessStatus, is_merely_unlinked
+from gossipbook.gossip.framework.events import (
+    CommandsVoided,
+    FloodDetected,
+    WitnessStatus,
+    is_merely_unlinked,
+)
 from gossipbook.gossip.framework.interface import PUBLIC
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.gossip.signing.guard import OTHER_COPY
@@ -34,6 +39,12 @@ from gossipbook.replica.member_changes import MemberChange
 from gossipbook.replica.trade_sums import TradeTotals
 
 # ---------------------------------------------------------------- seals and witnesses
+
+
+def void_reports(peer: PeerView) -> list[CommandsVoided]:
+    """Return the latest ``CommandsVoided`` events since this peer was opened, oldest first."""
+    finality = peer.running.finality
+    return [] if finality is None else [*finality.void_reports.latest]
 
 
 async def wait_until_sealed(peer: Peer) -> bool:

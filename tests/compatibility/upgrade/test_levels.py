@@ -16,7 +16,7 @@ from compatibility.upgrade.mixed_network import (
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.log.seal import ACCEPT
+from gossipbook.log.seal import ACCEPT, LEVEL
 
 pytestmark = [pytest.mark.long, pytest.mark.release, virtual_time]
 
@@ -68,7 +68,7 @@ async def test_witnesses_with_stored_votes_for_level_1_finalize_again(
             )
         await network.start(gb, next(name for name in WITNESSES if name not in voters))
         bought = await network.place(leader, "buy", 9)
-        assert bought.order.state == "open" and network[leader].protocol_level == 2
+        assert bought.order.state == "open" and network[leader].protocol_level == LEVEL
         assert network[leader].order(gb.OrderId.parse(str(sold.order_id))).state == "open"
 
 

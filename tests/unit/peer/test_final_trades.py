@@ -72,7 +72,7 @@ async def test_order_on_the_unsealed_branch_of_a_fork_is_voided() -> None:
             clone.join("0")
             with (
                 trio.fail_after(60),
-                pytest.raises(gb.OrderVoided, match="forked its log"),
+                pytest.raises(gb.OrderVoided, match="has signed in its place"),
             ):
                 await clone.wait_until_final(void)
         assert [len(witness.trades("ONE")), len(witness.proofs())] == [0, 1]

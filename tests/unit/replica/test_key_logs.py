@@ -7,8 +7,6 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at
 
 from gossipbook.errors import InvalidEntry
 from gossipbook.log.clock import hlc_at
-from gossipbook.log.entry import signed_header
-from gossipbook.log.fork import prove_fork
 from gossipbook.replica.key_logs import MAX_HELD_BYTES, MAX_HOLDING_LOGS
 from gossipbook.storage.restoring import new_replica
 
@@ -122,15 +120,6 @@ def test_network_with_witnesses_refuses_a_further_log():
     added = add(replica, TestAuthor(1, genesis).further(1).write())
     assert isinstance(added.invalid, InvalidEntry) and "only one log" in str(added.invalid)
     assert not replica.logs
-
-
-def test_seal_cannot_carry_a_proof_about_a_further_log():
-    genesis = GENESIS.changed(witnesses=[TestAuthor(2).author])
-    first = TestAuthor(1, genesis)
-    for author, is_accepted in [(first, True), (first.further(1), False)]:
-        versions = [signed_header(author.branch(0).write(hlc=at(step))) for step in (1, 2)]
-        proof = prove_fork(genesis.network_id, *versions)
-        assert (new_replica(genesis).sealed.proof_in(proof.encode()) is not None) == is_accepted
 
 
 @given(st.lists(st.integers(0, 3), max_size=12), st.data())

@@ -92,7 +92,7 @@ def test_every_flipped_bit_in_a_tape_is_detectable(bit: int) -> None:
 
 
 def sealed_network() -> gb.sim.Cluster:
-    """Return a cluster of four witnesses and a fifth peer whose log was closed for equivocation.
+    """Return a cluster of four witnesses and a fifth peer whose log has ended with a fork.
     The latest entries are unsealed.
     """
     cluster = cluster_of(5, witnesses=4)
@@ -129,7 +129,8 @@ def test_reader_yields_each_seal_after_its_entries() -> None:
     items = list(reader.read())
     seals = [item for item in items if isinstance(item, TapeSeal)]
     assert [(sealed.seal, sealed.certificate) for sealed in seals] == SEALS
-    assert [author for sealed in seals for author in sealed.closed] == [NETWORK.peers[4].peer_id]
+    assert any(sealed.seal.proofs for sealed in seals)
+    assert not any(sealed.closed for sealed in seals), "the key of a member goes on"
     assert all(sealed.is_certified(NETWORK.genesis.network_id) for sealed in seals)
     lengths: dict[gb.PeerId, int] = {}
     for item in items:

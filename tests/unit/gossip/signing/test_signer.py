@@ -11,7 +11,6 @@ from support.own_log import WITNESSED as GENESIS
 
 from gossipbook.errors import (
     GossipbookError,
-    IdentityForked,
     OwnHeadUnconfirmed,
     WriteRolledBack,
     WriteUndecided,
@@ -185,7 +184,7 @@ def test_remedy_in_unconfirmed_head_error_depends_on_stored_state(
     assert "alone=True" not in str(refusal.error), "only the docs suggest this risky option"
 
 
-def test_stored_proof_of_own_fork_fails_submit_with_identity_forked() -> None:
+def test_stored_proof_of_own_fork_lets_a_submit_time_out() -> None:
     log = own_log(3)
     other = TestAuthor(1, GENESIS)
     other.entries = log[:2]
@@ -193,7 +192,8 @@ def test_stored_proof_of_own_fork_fails_submit_with_identity_forked() -> None:
     proof = prove_fork(GENESIS.network_id, signed_header(log[2]), signed_header(branch))
     assert proof is not None
     peer = Peer(StoredState(log, [proof], own_length=3), alone=True)
-    assert refused(peer.submit()) == [IdentityForked]
+    assert refused(peer.submit()) == []
+    assert refused(peer.wait(6_000_000)) == [OwnHeadUnconfirmed]
 
 
 def test_failed_write_reuses_sequence_number_but_unknown_outcome_blocks_signing() -> None:
@@ -250,7 +250,7 @@ def peer_with_conflicting_write() -> tuple[Peer, Persist]:
 def test_fork_during_our_write_persists_the_proof_but_not_both_branches() -> None:
     peer, persist = peer_with_conflicting_write()
     outputs = peer.handle(Persisted(persist.token))
-    assert refused(outputs) == [IdentityForked]
+    assert refused(outputs) == [OwnHeadUnconfirmed]
     outputs = peer.wait(100_000)
     peer.check_disk()
     (proof,) = [

@@ -165,8 +165,9 @@ KEYS = {
     "FinalityResumed": "type",
     "FinalityStalled": "type present needed witnesses cause round_trip_s",
     "LogsOverlap": "type author time",
+    "CommandsVoided": "type command_ids order_ids client_ids is_certain is_key_closed",
     "FloodDetected": "type peer_id throttled",
-    "ForkProven": "type proof",
+    "ForkProven": "type proof key_goes_on",
     "Funds": "quantity cash",
     "GossipStatistics": "sent_count sent_bytes received_count received_bytes novel_entries "
     "novel_bytes duplicate_entries duplicate_bytes refused_messages "
@@ -187,7 +188,7 @@ KEYS = {
     "undone_commands deepest_undo latest_undo undo_depths fork_proofs divergences links caught_up "
     "queued_submits queue_drops commits commit_times_s gossip seals unsealed_entries final_trades "
     "finality_stalled unsigned_checkpoints guests tunnels relayed_tunnels relayed_bytes "
-    "overlapping_authors",
+    "overlapping_authors void_commands",
     "PeerUp": "type peer_id",
     "Proposal": "change approved_by missing",
     "Reachability": "address reached_from reached_at",

@@ -1,10 +1,11 @@
 """Offline continuation: `continue_network` is idempotent, and corrupt stores are refused."""
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
 from reference.authors import TestAuthor, buy
+from support.levels import starting_at_level_1
 from support.store_files import tamper
 from support.virtual_time import virtual_time
 
@@ -69,17 +70,21 @@ def test_closed_group_stays_closed_if_the_terms_omit_its_members(tmp_path, witne
 
 @virtual_time
 @pytest.mark.parametrize("has_terms", [True, False])
-async def test_forked_member_is_left_out_if_no_members_are_named(tmp_path, has_terms):
+@pytest.mark.parametrize(("rules", "member_count"), [(starting_at_level_1, 3), (nullcontext, 4)])
+async def test_member_is_left_out_only_if_its_fork_has_closed_the_key(
+    tmp_path, has_terms, rules, member_count
+):
     store, path, host = tmp_path / "0.db", tmp_path / "next.network", KEYS[0].peer_id
     old = CLUB.changed(witnesses=[host])
     branches = [signed_header(TestAuthor(3, old).write(buy(price))) for price in (1, 2)]
     with closing(LogFile(store, old, host)) as file:
         file.append(Write(votes_from=1, proofs=[prove_fork(old.network_id, *branches)]))
-    async with gb.open_peer(old, KEYS[0], store=store, alone=True) as peer:
-        await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+    with rules():
+        async with gb.open_peer(old, KEYS[0], store=store, alone=True) as peer:
+            await peer.place(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
     terms = gb.Genesis("club", [TEA], witnesses=[host]) if has_terms else None
     made = gb.continue_network(store, path, terms)
-    assert set(made.members) == {key.peer_id for key in KEYS[:3]}
+    assert set(made.members) == {key.peer_id for key in KEYS[:member_count]}
     assert gb.continue_network(store, path, terms) == made
 
 
