@@ -688,7 +688,7 @@ class CatchUp(Component):
     def _lacks(self, author: LogId, length: int) -> bool:
         """Return whether any valid entry of ``author`` below ``length`` is missing."""
         ours = self._replica.head(author)
-        if self._replica.is_closed(author) or not self._replica.has_room_for(author):
+        if self._replica.has_ended(author) or not self._replica.has_room_for(author):
             return False
         if ours.forked_at is not None:
             length = min(length, ours.forked_at)
