@@ -17,6 +17,7 @@ SEARCHING = 0x3FFF_FFFF_0000_0000
 FETCHING = 0x3FFF_FFFE_0000_0000
 SETTLING = 0x3FFF_FFFD_0000_0000
 CONFIRMED = 0x3FFF_FFFC_0000_0000
+LOWEST_MARK = 0x3FFF_FFEC_0000_0000  # FETCHING, in generation 16
 
 
 @pytest.mark.parametrize(
@@ -38,10 +39,17 @@ def test_mark_has_its_frozen_value(value, mark, is_lost):
     assert RecoveryMark.decode(claimed) == mark
 
 
-@pytest.mark.parametrize("value", [1, 2**40, CONFIRMED - 1, NEVER, NEVER + 1, NEVER + 2])
+@pytest.mark.parametrize("value", [1, 2**40, LOWEST_MARK - 1, NEVER, NEVER + 1, NEVER + 2])
 def test_values_of_earlier_releases_are_no_marks(value):
     assert RecoveryMark.decode(value) is None and without_mark(value) == value
     assert with_seal_claim(value, True) == value and not has_seal_claim(value)
+
+
+@pytest.mark.parametrize("generation", [1, 16])
+def test_length_in_a_later_log_survives_a_restart(generation):
+    mark = RecoveryMark(Stage.FETCHING, proven_length=generation * 2**48 + 7)
+    value = 2**62 - (4 + generation) * 2**32 + 7
+    assert mark.encode() == value and RecoveryMark.decode(value) == mark
 
 
 def test_longest_wait_stays_in_its_stage():
