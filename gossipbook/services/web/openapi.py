@@ -19,7 +19,8 @@ ERRORS = {
     401: "The token is missing or wrong.",
     403: "The host or origin is not allowed, or the peer's key is not a member.",
     404: "There is no such market or order.",
-    409: "The `client_id` is too old, the key has forked or was removed, or the peer must restart.",
+    409: "The `client_id` is too old, the order is void or from before a fork, the key is closed, "
+    "or the peer must restart.",
     500: "The server or the store has failed. A write may have taken effect.",
     503: "The peer cannot answer or sign now; try again later.",
 }

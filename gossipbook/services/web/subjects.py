@@ -7,8 +7,15 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from gossipbook.gossip.framework.events import NetworkContinued, PeerUp, is_merely_unlinked
+from gossipbook.gossip.framework.events import (
+    CommandsVoided,
+    NetworkContinued,
+    PeerEvent,
+    PeerUp,
+    is_merely_unlinked,
+)
 from gossipbook.peer import inspection
+from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.peer import Peer
 from gossipbook.peer.subscriptions import next_despite_exclusion
 from gossipbook.services.json_fields import (
@@ -21,6 +28,7 @@ from gossipbook.services.json_fields import (
     reachability_fields,
     stall_fields,
     terms_fields,
+    void_fields,
 )
 from gossipbook.services.recent_trades import BareRecent, Recent, read_charted
 from gossipbook.services.web.feed import CHARTED_TRADES, MarketFeed
@@ -31,6 +39,8 @@ BUFFER = 4_096
 PAUSE_S = 0.1
 """The minimum interval between change messages. The first change is sent at once."""
 PEER_S = 1.0
+VOID_COMMANDS = 500
+"""The number of void commands in the status, for a page that was closed at their event."""
 
 Publish: TypeAlias = Callable[[Fields | None, bool], None]
 """A callback that takes a stream message, and whether the message is a snapshot for new readers."""
@@ -117,8 +127,7 @@ class PeerSubject(Subject):
                         if isinstance(event, PeerUp) and event.peer_id in old_links:
                             old_links.remove(event.peer_id)  # the link predates this stream
                             continue
-                        kind, text = type(event).__name__, event.tell(self._peer.name_of)
-                        self._publish({"type": "event", "event": kind, "text": text}, False)
+                        self._publish(self._message_of(event), False)
                         if isinstance(event, NetworkContinued):
                             waiting.cancel()  # a market may have been halted
                     return
@@ -126,6 +135,13 @@ class PeerSubject(Subject):
                 if (now := describe(self._peer)) != published:
                     self._publish({"type": "peer", **now}, False)
                     published = now
+
+    def _message_of(self, event: PeerEvent) -> Fields:
+        kind, text = type(event).__name__, event.tell(self._peer.name_of)
+        message: Fields = {"type": "event", "event": kind, "text": text}
+        if isinstance(event, CommandsVoided):
+            message["commands"] = void_fields(event)
+        return message
 
     def _next_poll(self) -> float:
         """Return the trio time of the next status poll: in ``PEER_S`` seconds, or sooner if a
@@ -153,6 +169,7 @@ def describe(peer: Peer) -> Fields:
         "awaits_history": inspection.awaits_own_history(peer),
         "obstacle": peer.submit_obstacle,
         "last_client_id": str(client_id) if client_id else None,
+        "void_commands": _latest_void_commands(peer),
         "finality": finality and pick(finality, *votes) | {"unlinked": unlinked},
         "protocol_level": peer.protocol_level,
         "stall": stall_fields(peer),
@@ -166,6 +183,11 @@ def describe(peer: Peer) -> Fields:
             for key in inspection.unreachable_peers(peer)
         ],
     }
+
+
+def _latest_void_commands(peer: Peer) -> list[Fields]:
+    reports = final_inspection.void_reports(peer)
+    return [fields for report in reports for fields in void_fields(report)][-VOID_COMMANDS:]
 
 
 def describe_market(peer: Peer, symbol: str) -> Fields:

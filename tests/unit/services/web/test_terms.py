@@ -16,6 +16,7 @@ from support.virtual_time import real_time, virtual_time
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
+from gossipbook.log.seal import LEVEL
 from gossipbook.peer import inspection
 from gossipbook.services import web
 from gossipbook.services.web.feed import MarketFeed
@@ -322,4 +323,4 @@ async def test_cap_and_level_are_reported_and_the_cap_rejects_orders() -> None:
         assert (await client.get("/api/market?market=TEA")).json()["max_open_orders"] == 1
         status = (await client.get("/api/peer")).json()
         assert [market.get("max_open_orders") for market in status["markets"]] == [1, None]
-        assert status["protocol_level"] == 2
+        assert status["protocol_level"] == LEVEL
