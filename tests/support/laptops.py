@@ -43,7 +43,7 @@ class Laptops:
         folder = self.root / name
         folder.mkdir(exist_ok=True)
         transport = self.network.transport(name, dialable=dialable)
-        options |= {"store": folder / "db", "transport": transport, "bootstrap": contacts}
+        options = {"store": folder / "db", "transport": transport, "bootstrap": contacts} | options
         stop, stopped = self._stops[name] = trio.Event(), trio.Event()
 
         async def record(events):
