@@ -5,6 +5,8 @@ The naive functions are stateless and see all entries at once, so arrival order 
 
 from collections.abc import Iterable, Sequence
 
+from reference.keys import NaiveKeys
+
 from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import BUY, SELL, Instruction, Placement, encode_payload
 from gossipbook.genesis import Genesis, Market
@@ -31,7 +33,7 @@ def sell(price: int, lots: int = 1, market: int = 0) -> Placement:
 
 class TestAuthor:
     """An author that signs a chain of entries. ``branch`` forks the chain under the same key,
-    and ``further`` begins another log of that key.
+    and ``further`` and ``after_fork`` begin another log of that key.
     """
 
     __test__ = False
@@ -81,6 +83,12 @@ class TestAuthor:
         """Return the author of an empty further log of this key. Each number names another."""
         other = self.branch(0)
         other.author = further_log(self.keypair.peer_id, count=count, random=number.to_bytes(4))
+        return other
+
+    def after_fork(self, count: int = 1) -> TestAuthor:
+        """Return the author of the empty log that a seal opens at this key's ``count``-th fork."""
+        other = self.branch(0)
+        other.author = NaiveKeys.log_after(self.keypair.peer_id, count)
         return other
 
     def number(self, seq: int) -> int:

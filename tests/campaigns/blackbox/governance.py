@@ -22,7 +22,7 @@ from support.levels import install_current_rules
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.gossip.overlay.status_flags import StatusFlag
-from gossipbook.log.seal import UpgradeSeal
+from gossipbook.log.seal import LEVEL, UpgradeSeal
 from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.testing.player import Player
 
@@ -51,7 +51,7 @@ class Outage(NamedTuple):
 class Governance(NamedTuple):
     """What the witnesses do in one run."""
 
-    levels: tuple[int, int] = (2, 2)
+    levels: tuple[int, int] = (LEVEL, LEVEL)
     """The first level and the last."""
     laggard: int = 0
     """The witness that comes late in scenes. No other one loses its votes or its seat."""
@@ -76,7 +76,7 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
     wiped = _wiped_witnesses(schedule)
     laggard = wiped[0] if wiped else random.randrange(schedule.witnesses)
     has_spare = schedule.witnesses >= 4
-    levels = random.choice([(1, 2)] * 4 + [(2, 2)] * 2)
+    levels = random.choice([(1, LEVEL)] * 4 + [(LEVEL, LEVEL)] * 2)
     others = random.sample(range(schedule.peers), random.choice((0, 0, 1, schedule.peers)))
     outage = Outage(
         tuple(sorted({laggard, *others})),
@@ -88,7 +88,7 @@ def governances(draw, schedule: testing.Schedule) -> Governance:
     plan = Governance(
         levels,
         laggard,
-        outage=outage if levels == (1, 2) and random.random() < 0.7 else None,
+        outage=outage if levels[0] == 1 and random.random() < 0.7 else None,
         caps=random.choice([(1,), (3, 1), (1, 2), (1, None), (2,)]),
         demotes=schedule.witnesses > 1 and random.random() < 0.4,
         scenes=tuple(scene for scene in scenes if has_spare or scene == "removal"),
@@ -193,7 +193,7 @@ class GoverningPlayer(Player):
             await trio.sleep(outage.after_hops * hop_s)
             stores = dict.fromkeys(outage.peers, "kept") | {self._plan.laggard: outage.store}
             for index in outage.peers:
-                is_undecided = cluster.peers[index].protocol_level < 2
+                is_undecided = cluster.peers[index].protocol_level < LEVEL
                 self._counts[f"crashes in the upgrade seal, store {stores[index]}"] += is_undecided
                 await cluster.crash(index)
             for index in sorted(outage.peers, key=stores.get):
@@ -201,13 +201,13 @@ class GoverningPlayer(Player):
 
     def _is_proposed(self) -> bool:
         seals = self._tap.seals.values()
-        return any(isinstance(seal, UpgradeSeal) and seal.level == 2 for seal in seals)
+        return any(isinstance(seal, UpgradeSeal) and seal.level == LEVEL for seal in seals)
 
     async def _upgrade(self) -> None:
         """Give the witnesses the current rules, which the next seal must bring in."""
         install_current_rules()
         with trio.move_on_after(300):
-            while all(peer.protocol_level < 2 for peer in self._cluster.members):
+            while all(peer.protocol_level < LEVEL for peer in self._cluster.members):
                 for peer in self._cluster.members:  # the programs may be idle
                     with suppress(gb.GossipbookError), trio.move_on_after(1):
                         await peer._driver.submit((), NO_OP_APPROVAL)

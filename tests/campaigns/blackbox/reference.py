@@ -69,9 +69,7 @@ class Reference:
         self.genesis = genesis = peer.genesis.origin
         entries = _entries_up_to(tap, [head.head_id for head in peer.replica.frontier.heads()])
         self.forked = {proof.author: proof.seq for proof in peer.proofs()}
-        self.ended = {author for author in peer.replica.logs if peer.replica.is_closed(author)}
-        if genesis.witnesses:
-            self.ended |= set(self.forked)
+        """The seq of each log's fork."""
         self.seals: list[AfterSeal] = []
         """The state after each seal, by its number."""
         seals = _seals_up_to(tap, peer.replica.sealed.id)
@@ -86,6 +84,8 @@ class Reference:
             forks=self.forked,
             after_seal=self._record_seal,
         )
+        self.ended = self.markets.key_logs.closed
+        """The keys that a seal has closed."""
         self.predecessors = self.seals[-1].predecessors
         self.revisions = tuple(self.markets.listings.revisions)
         self.commands: dict[gb.PeerId, list[Logged]] = defaultdict(list)

@@ -11,6 +11,7 @@ from campaigns.blackbox.terms import at
 
 import gossipbook as gb
 from gossipbook import testing
+from gossipbook.log.ids import numbered
 
 SCENES = ("halt", "late_answer", "withdrawal", "removal")
 """The names of the methods of ``Scenes``."""
@@ -118,11 +119,11 @@ class Scenes:
 
     async def _until_sealed(self, *indices: int) -> None:
         peers = [await self._signer(index) for index in indices]
-        lengths = {peer: peer.replica.head(peer.peer_id).length for peer in peers}
+        ends = {peer: peer.replica.length_of(peer.peer_id) for peer in peers}
 
         def is_sealed(peer: gb.Peer) -> bool:
-            log = peer.replica.logs.get(peer.peer_id)
-            return log is None or log.sealed_length >= lengths[peer]
+            log = peer.replica.log_of(peer.peer_id)
+            return log is None or numbered(log.author, log.sealed_length)[1] >= ends[peer]
 
         await until(lambda: all(map(is_sealed, peers)), "approvals become final")
 

@@ -36,7 +36,7 @@ from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_hea
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
 from gossipbook.log.ids import further_log
-from gossipbook.log.seal import UpgradeSeal
+from gossipbook.log.seal import LEVEL, UpgradeSeal
 from gossipbook.replica.approval_payload import (
     NO_OP_APPROVAL,
     REPEAT_REQUEST,
@@ -152,12 +152,12 @@ class Equivocate(Brief):
         liar, trader = cluster.peers[cluster.liar_index], cluster.peers[TRADER]
         if not liar.alive:
             return 0
-        head = liar.replica.head(liar.peer_id)
-        ahead = ((trader.peer_id, trader.replica.head(trader.peer_id).length + 1),)
+        head, traders = present_head(liar), present_head(trader)
+        ahead = ((traders.author, traders.length + 1),)
         for link, index in cluster.links_of(liar.index):
             dependencies = ahead if index in self.side else ()
             body = Entry(_hlc_in(cluster, 0), KIND_COMMANDS, dependencies, _order(price=1))
-            entries = cluster.liar.signer.sign_chain(head.length, head.head_id, [body])
+            entries = cluster.liar.signer.sign_chain(head.length, head.head_id, [body], head.author)
             news = News((encode_run(entries),), complete=True)  # so that nobody forwards it at once
             cluster.send_raw(liar.index, link, encode_message(news))
         cluster.run_for(FRAME_GAP_S)
@@ -189,8 +189,8 @@ class Burst(Brief):
             Entry(hlc + offset, KIND_COMMANDS, dependencies, payload)
             for offset, payload in enumerate(self._payloads())
         ]
-        head = liar.replica.head(liar.peer_id)
-        entries = signer.sign_chain(head.length, head.head_id, bodies)
+        head = present_head(liar)
+        entries = signer.sign_chain(head.length, head.head_id, bodies, head.author)
         liar.replica.add(entries, local_ms=liar.running.local_ms)  # so that it can serve them
         sent_s = _publish(cluster, entries, lambda batch: (encode_run(batch),))
         if self.fork_after_s is not None:
@@ -313,7 +313,7 @@ class Usurp(Brief):
     """The liar proposes an upgrade seal whenever it leads."""
 
     at: str = "trade"
-    level: int = 2
+    level: int = LEVEL
 
     def begin(self, cluster):
         def upgraded(seal, _view):
@@ -457,6 +457,11 @@ FALSE_OFFERS = get_args(Misoffer.__annotations__["how"])
 BRANCHES = get_args(Branch.__annotations__["sends"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
 ACTS += (Branch, Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat)
+
+
+def present_head(peer, key=None):
+    """Return a peer's head of the log that a key writes; by default, its own key."""
+    return peer.replica.head(peer.replica.log_id_of(key or peer.peer_id))
 
 
 def _publish(cluster, entries, runs_of):

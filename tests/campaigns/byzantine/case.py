@@ -7,6 +7,8 @@ does besides. The *world* is the network around it, with the faults of the hones
 from dataclasses import dataclass, fields
 from typing import Literal
 
+from gossipbook.log.seal import LEVEL
+
 # The peers of every run, by index. The member runs only if it is the liar.
 WITNESSES = (0, 1, 2, 3)
 TRADER, MEMBER, NEWCOMER, LATECOMER, TWIN = 4, 5, 6, 7, 8
@@ -67,8 +69,8 @@ class World(Brief):
     """How long the network idles while the liar is active."""
     lifts_bans: bool = True
     """Whether the ban for a rewritten frame ends at once, so that it hides no other rule."""
-    level: Literal[1, 2] = 2
-    """The highest protocol level that the honest witnesses know at first."""
+    level: int = LEVEL
+    """The highest protocol level that the honest witnesses know at first: 1, or the current one."""
     upgrades: bool = False
     """Whether they get the current rules in the step "change"."""
     outage: Literal["kept", "lost"] | None = None

@@ -98,7 +98,7 @@ class Flood:
 
     @property
     def _backlog_bytes(self):
-        log = self._author.replica.logs[self._author.peer_id]
+        log = self._author.replica.log_of(self._author.peer_id)
         return log.size_from(log.sealed_length)
 
 

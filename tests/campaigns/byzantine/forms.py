@@ -24,6 +24,7 @@ from gossipbook.log.entry import (
     sign_entry,
 )
 from gossipbook.log.fork import ForkProof
+from gossipbook.log.ids import is_log_id, key_of_log
 from gossipbook.log.seal import Seal, UpgradeSeal, Vote, pack_votes, unpack_votes
 from gossipbook.util.encoding import MAX_INTEGER, decode, encode
 
@@ -94,20 +95,21 @@ class Approval(NamedTuple):
 def _unpack_run(data, signer):
     entries = decode_run(data, signer.network_id)
     first = entries[0]
-    if first.author != signer.peer_id:
+    if first.key != signer.peer_id:
         return None
     bodies = [Entry(entry.hlc, entry.kind, entry.names, entry.payload) for entry in entries]
     return Run(first.author, first.seq, first.prev, tuple(bodies))
 
 
 def _pack_run(run, _, signer):
-    entries = signer.sign_chain(run.seq, run.prev, run.entries)
+    is_own = is_log_id(run.author) and key_of_log(run.author) == signer.peer_id
+    entries = signer.sign_chain(run.seq, run.prev, run.entries, run.author if is_own else None)
     return encode_run([entry.changed(author=run.author) for entry in entries])
 
 
 def _unpack_proof(data, signer):
     proof = ForkProof.decode(data, signer.network_id)
-    return proof.second.header if proof.author == signer.peer_id else None
+    return proof.second.header if proof.key == signer.peer_id else None
 
 
 def _pack_proof(header, data, signer):

@@ -192,13 +192,13 @@ class Record:
                 self.entries[entry.id] = entry
                 life.held.setdefault(entry.id, now_us)
         life.lengths, life.replica = lengths, replica
-        own = replica.logs.get(peer.peer_id)
+        own_logs = replica.key_logs.of(peer.peer_id)
         life.note(
             now_us,
             lengths=lengths,
             frontier=replica.frontier.root(),
             seal=replica.sealed.number,
-            sealed_length=own.sealed_length if own else 0,
+            sealed_lengths={log.author: log.sealed_length for log in own_logs},
             links=set(peer.connections),
             is_writing=bool(peer.running.own.in_flight or peer.running.own.queued_count),
             is_replaying=replica.packer is not None and replica.packer.is_replaying,

@@ -343,7 +343,7 @@ class PatientScenario(LedgerScenario):
         super().__init__(seed)
 
     def step(self) -> None:
-        is_ready = any(peer.protocol_level == 2 for peer in self._up())
+        is_ready = any(peer.protocol_level >= 2 for peer in self._up())
         if is_ready and (not self.week_count or self.random.below(4) == 0):
             self.wanted.setdefault(self._patient_listing(), set())
             self._approve_listings(probability=65_536)

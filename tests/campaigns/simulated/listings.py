@@ -199,7 +199,7 @@ class PatientScenario(ListingScenario):
         orders = [gb.LimitOrder("WEEK", side, price=7, quantity=1) for side in ("buy", "sell")]
         with suppress(gb.OwnHeadUnconfirmed):
             _, taker = self.cluster.submit(peer.index, orders)
-            log = peer.replica.logs[peer.peer_id]
+            log = peer.replica.log_of(peer.peer_id)
             if time_at(log.begin_at(log.length).hlc >> 16) < self.closes:
                 self.in_time.add(taker.order_id)
             self.tally["patient orders"] += 1
