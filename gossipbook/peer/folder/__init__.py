@@ -6,7 +6,7 @@ and its member's role follows from the present membership. Modules, in reading o
     the public API             opening.py
     creating a folder          founding.py, joining.py
     running its peer           resuming.py, readiness.py
-    an out-of-date store       watermark.py, stop_stamp.py, recovery_advice.py
+    an out-of-date store       recovery_advice.py
     where the peer listens     saved_address.py, fallback_transport.py, route_transport.py
     the files                  member_folder.py
 """

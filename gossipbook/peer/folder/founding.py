@@ -4,8 +4,8 @@ from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.genesis.network import Quorum
 from gossipbook.identity import Keypair, PeerId
+from gossipbook.peer.final.watermark import mark_new
 from gossipbook.peer.folder.member_folder import MemberFolder
-from gossipbook.peer.folder.watermark import mark_new
 from gossipbook.peer.opening import open_peer
 from gossipbook.util.disk import sync_folder, write_file
 from gossipbook.util.threads import in_thread

@@ -14,9 +14,9 @@ from campaigns.folders.steps import Step
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import FolderState
+from gossipbook.gossip.signing.first_state import FileState
+from gossipbook.peer.final.watermark import Watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
-from gossipbook.peer.folder.watermark import Watermark
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
@@ -171,7 +171,7 @@ class Market:
         self.note(f"{machine.folder.name} starts {options or ''}")
         is_untouched = self._settle_chown(machine)
         process = await self._run(machine, gb.open_folder, machine.folder, **options)
-        if is_untouched and process.folder_state is not FolderState.UNTOUCHED:
+        if is_untouched and process.folder_state is not FileState.UNTOUCHED:
             raise Violation(f"chown: {process} takes a change of owner for a copy")
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")

@@ -13,7 +13,8 @@ from campaigns.stops.judge import QUANTITIES, Judge
 from campaigns.stops.steps import stable_name
 
 import gossipbook as gb
-from gossipbook.peer.folder import joining, watermark
+from gossipbook.peer.final import watermark
+from gossipbook.peer.folder import joining
 from gossipbook.testing.determinism import run_deterministically
 
 TEA = gb.Market("TEA")

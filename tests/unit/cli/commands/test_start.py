@@ -16,7 +16,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join
 from gossipbook.cli.commands.start import make_market
-from gossipbook.gossip.signing.first_state import FolderState
+from gossipbook.gossip.signing.first_state import FileState
 from gossipbook.peer.folder import joining
 from gossipbook.peer.folder.founding import found
 from gossipbook.peer.folder.member_folder import MemberFolder
@@ -51,7 +51,7 @@ def test_contradicting_options_of_the_autopilot_create_nothing(command, tmp_path
 def test_founder_is_the_only_member_and_witness_and_her_new_store_is_not_lost(ann, tmp_path):
     genesis, key = gb.Genesis.load(ann.network), gb.Keypair.load(ann.key).peer_id
     assert genesis.witnesses == genesis.members == (key,) and genesis.names == {key: "ann"}
-    assert trio.run(Member.load, ann).evidence.state is FolderState.UNTOUCHED
+    assert trio.run(Member.load, ann).evidence.state is FileState.UNTOUCHED
     assert [*tmp_path.iterdir()] == [ann.path] and ann.path.stat().st_mode & 0o077 == 0
 
 
@@ -150,7 +150,7 @@ def test_guest_runs_its_peer_with_the_checkpoint_of_the_inviter(ann, monkeypatch
     assert error_of(f"join {INVITATION} --as bob", status=0) == r"waiting: ben\x1b[2J must approve"
     replies.append(Waiting("the first run ended before it had caught up"))
     error_of(f"join {INVITATION} --as bob", status=0)
-    assert [member.evidence.state for member in started] == [FolderState.NEW, FolderState.UNMARKED]
+    assert [member.evidence.state for member in started] == [FileState.NEW, FileState.UNMARKED]
     assert started[1].folder.checkpoint.read_text().strip() == checkpoint
 
 

@@ -12,7 +12,7 @@ from gossipbook.finality.consensus.eligibility import Fact, Standing
 from gossipbook.finality.consensus.messages import Seals, Votes
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.framework.claims import MAX_PAUSES
-from gossipbook.gossip.signing.first_state import FolderEvidence, FolderState
+from gossipbook.gossip.signing.first_state import FileEvidence, FileState
 from gossipbook.peer.folder.resuming import FolderStore
 from gossipbook.services import health
 
@@ -109,7 +109,7 @@ GENESIS = gb.Genesis("club", [gb.Market("TEA")], IDS, witnesses=IDS[:1])
 async def untouched_store(path):
     async with gb.open_peer(GENESIS, KEYS[HOST], store=path, alone=True):
         pass
-    return FolderStore(path, FolderEvidence(FolderState.UNTOUCHED))
+    return FolderStore(path, FileEvidence(FileState.UNTOUCHED))
 
 
 @pytest.mark.long
@@ -160,7 +160,7 @@ async def test_only_guest_follows_the_process_that_linked_first():
 async def test_recovery_waits_for_the_recorded_seal_beyond_any_timeout(tmp_path):
     pair = GENESIS.changed(members=[IDS[HOST], IDS[BOB]])  # so that the roll call ends
     network = gb.MemoryNetwork()
-    store = FolderStore(tmp_path / "me.db", FolderEvidence(FolderState.COPIED, seal_number=1))
+    store = FolderStore(tmp_path / "me.db", FileEvidence(FileState.COPIED, seal_number=1))
     async with (
         gb.open_peer(pair, KEYS[HOST], transport=network.transport("ann"), store=store) as ann,
         gb.open_peer(pair, KEYS[BOB], transport=network.transport(), bootstrap=["ann"]) as bob,

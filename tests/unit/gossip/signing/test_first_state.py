@@ -14,9 +14,9 @@ from gossipbook.gossip.signing.first_state import (
     CONFLICTS,
     TABLE,
     Fact,
+    FileEvidence,
+    FileState,
     FirstState,
-    FolderEvidence,
-    FolderState,
 )
 from gossipbook.gossip.signing.signer import UNCHECKED
 from gossipbook.peer.folder.resuming import FolderStore
@@ -49,13 +49,13 @@ async def opening(facts, path):
         if Fact.UNUSED_FILE not in facts:
             await peer.submit(limit())
     store = gb.SqliteStore(path)
-    states = facts & {*FolderState}
+    states = facts & {*FileState}
     if states or facts & {Fact.OTHER_ROLE, Fact.LOST_STORE}:
         is_marked = facts & {Fact.LOST_STORE, Fact.NEEDS_LINK}
-        unstated = FolderState.UNTOUCHED if is_marked else FolderState.UNMARKED
+        unstated = FileState.UNTOUCHED if is_marked else FileState.UNMARKED
         state = states.pop() if states else unstated
         seal_number = 9 if Fact.LOST_STORE in facts else 0
-        evidence = FolderEvidence(state, 0, seal_number, is_guest=Fact.NEEDS_LINK in facts)
+        evidence = FileEvidence(state, 0, seal_number, is_guest=Fact.NEEDS_LINK in facts)
         store = FolderStore(path, evidence)
     options = {"rejoin": Fact.REJOIN in facts, "transport": gb.MemoryNetwork().transport()}
     options["accept_loss"] = Fact.ACCEPT_LOSS in facts
@@ -109,7 +109,7 @@ async def test_alone_is_refused_where_it_could_fork_the_log(conflict, tmp_path):
 @virtual_time
 async def test_recovery_lasts_until_the_log_has_the_length_of_the_watermark(tmp_path):
     network = gb.MemoryNetwork()
-    store = FolderStore(tmp_path / "me.db", FolderEvidence(FolderState.COPIED, log_length=1))
+    store = FolderStore(tmp_path / "me.db", FileEvidence(FileState.COPIED, log_length=1))
     async with (
         gb.open_peer(CLUB, KEY, store=store, transport=network.transport("ann")) as ann,
         gb.open_peer(CLUB, keypair(2), transport=network.transport(), bootstrap=["ann"]),
@@ -121,7 +121,7 @@ async def test_recovery_lasts_until_the_log_has_the_length_of_the_watermark(tmp_
 
 # ---------------------------------------------------------------- a former sole witness
 
-FORMER = {Fact.OTHER_ROLE, FolderState.UNTOUCHED}
+FORMER = {Fact.OTHER_ROLE, FileState.UNTOUCHED}
 
 
 @virtual_time
@@ -164,7 +164,7 @@ async def test_former_sole_witness_is_checked_by_a_member_that_answers(tmp_path,
         options = {"transport": network.transport(), "bootstrap": [bob.address]}
         async with gb.open_peer(genesis, KEY, store=tmp_path / "copy.db", **options) as copy:
             await copy.submit(limit())
-        store = FolderStore(tmp_path / "me.db", FolderEvidence(FolderState.UNTOUCHED))
+        store = FolderStore(tmp_path / "me.db", FileEvidence(FileState.UNTOUCHED))
         options["transport"] = network.transport()
         async with gb.open_peer(genesis, KEY, store=store, **options) as original:
             assert original.running.first_state is FirstState.RETURN

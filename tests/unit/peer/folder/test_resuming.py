@@ -24,8 +24,9 @@ from unit.peer.folder.markets import (
 import gossipbook as gb
 from gossipbook.finality.signing import recovery_wait
 from gossipbook.gossip.signing.first_state import FirstState
+from gossipbook.peer.final import watermark
 from gossipbook.peer.final.inviter import RETIRED
-from gossipbook.peer.folder import joining, readiness, watermark
+from gossipbook.peer.folder import joining, readiness
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.transport.address import parse
 from gossipbook.transport.join_frames import Refusal

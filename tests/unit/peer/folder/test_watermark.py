@@ -12,13 +12,13 @@ from support.trio_peers import until
 from unit.peer.folder.markets import place, start, trade
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import FolderState
+from gossipbook.gossip.signing.first_state import FileState
+from gossipbook.peer.final.watermark import Watermark, mark_running, mark_stopped
 from gossipbook.peer.folder.founding import DEFAULT_MARKET, found
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.peer.folder.resuming import Member
-from gossipbook.peer.folder.watermark import Watermark, mark_running, mark_stopped
 
-UNTOUCHED, COPIED = FolderState.UNTOUCHED, FolderState.COPIED
+UNTOUCHED, COPIED = FileState.UNTOUCHED, FileState.COPIED
 
 
 @pytest.fixture
