@@ -14,7 +14,7 @@ Modules, in reading order::
     notifying the program       subscriptions.py, event_log.py, notices.py,
                                 packed_histories.py
     for cli and services        inspection.py
-    keys and their stores       keys.py, shared_memory_pens.py
+    keys and their stores       keys.py, watched_files.py, shared_memory_pens.py
     stores that no peer runs    offline/
     only with witnesses         final/, folder/
 """

@@ -82,6 +82,7 @@ IN_PROCESS = {
         {
             "usual": "folders.campaign:play_random_story",
             "short": "folders.campaign:play_short_story",
+            "files": "folders.campaign:play_story_of_files",
         },
     ),
     "autopilot": Campaign(

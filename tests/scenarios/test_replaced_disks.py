@@ -59,7 +59,7 @@ async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Pat
         delete(store)
         network.partition(["alice"])
         async with first_machine(network, store) as alice:
-            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"--join.*very first start.*--alone"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"store was lost.*has heard from"):
                 await alice.submit(limit())  # the others have not reconnected yet
             assert alice.entry_count == 0
             network.heal()

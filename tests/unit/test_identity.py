@@ -133,7 +133,7 @@ def test_save_syncs_key_file_and_directory(tmp_path, monkeypatch):
     synced = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     Keypair.generate().save(tmp_path / "peer.key")
-    assert synced == [(tmp_path / "peer.key").stat().st_ino, tmp_path.stat().st_ino]
+    assert synced[:2] == [(tmp_path / "peer.key").stat().st_ino, tmp_path.stat().st_ino]
 
 
 @pytest.mark.parametrize("has_links", [True, False])
@@ -149,7 +149,10 @@ def test_key_file_is_whole_or_absent_at_every_step_of_saving(tmp_path, monkeypat
         keypair = Keypair.load_or_create(path)
     finally:
         sys.setprofile(profiler)
-    assert contents == {None, path.read_text()} and list(tmp_path.iterdir()) == [path]
+    assert contents == {None, path.read_text()} and sorted(os.listdir(tmp_path)) == [
+        "peer.key",
+        "peer.key.networks",
+    ]
     assert Keypair.load(path).peer_id == keypair.peer_id
 
 

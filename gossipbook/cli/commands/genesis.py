@@ -78,7 +78,7 @@ def describe_start(network: gb.Genesis, path: Path) -> str:
     )
     if not network.witnesses:
         return start
-    return f"{start}\n{ALONE_RULE}\nAfter a lost store, start with --rejoin."
+    return f"{start}\n{ALONE_RULE}"
 
 
 def describe_finality(network: gb.Genesis) -> list[str]:

@@ -12,7 +12,8 @@ def keygen(file: str, show: bool) -> None:
     """Generate a key and save it in FILE, readable only by you. Never overwrites a file.
 
     Anyone who has the file can sign as this peer. Prints the peer id, by which a network identifies
-    its members.
+    its members. FILE.networks shows that the key is new; without it, the first start waits for
+    peers that may know the key.
     """
     if show:
         keypair = gb.Keypair.load(file)

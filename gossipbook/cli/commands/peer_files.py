@@ -1,7 +1,7 @@
 """The key and store of `gossipbook peer`: those of a NAME, or of ``--key`` and ``--store``.
 
 A name's key and store are created together, so that a key without its store shows a loss. A key
-from `gossipbook keygen` is older than its store, and cannot show that.
+from `gossipbook keygen` is older than its store, and needs its usage record to show that it is new.
 """
 
 import os

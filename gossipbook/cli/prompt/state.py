@@ -46,6 +46,11 @@ class SessionState:
     def require_known(self, subject: str) -> None:
         """Raise GossipbookError if ``subject`` would be empty only because the store is."""
         if inspection.lacks_history(self.peer):
+            if self.peer.caught_up:  # only because it has started alone
+                raise gb.GossipbookError(
+                    f"{subject} unknown: this key has had another store, and no peer has returned "
+                    "its history yet; `join` one, and ask again"
+                )
             raise gb.GossipbookError(
                 f"{subject} unknown: this peer has not received the history yet, and is "
                 f"{why_behind(self.peer)}; ask again after `wait caught-up`"

@@ -179,8 +179,7 @@ class Checkpoints(FinalityComponent):
         raise UsageError(
             f"the trusted checkpoint {number}:{root.hex()} contradicts the store, which {found}. "
             "Compare it with `status` at a peer that you trust. If it is right, the store has "
-            "followed a forged history: move the store away, and start again with --rejoin "
-            "(rejoin=True)"
+            "followed a forged history: move the store away, and start again"
         )
 
     @property

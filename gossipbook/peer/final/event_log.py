@@ -150,7 +150,7 @@ class FinalLog:
             f"{self._own} is closing before its recovery as the sole witness is complete, so its "
             "next start may need a member online before it can trade. Let that run until it has "
             "caught up: await peer.wait_until_caught_up() without a timeout (`wait caught-up`), "
-            "and omit alone (--alone). Without a folder, pass rejoin (--rejoin)"
+            "and omit alone (--alone)"
         )
 
     def autopilot_omitted(self) -> None:

@@ -55,6 +55,6 @@ def _create_files(
 
 def _complete(folder: MemberFolder) -> None:
     with folder.explaining_errors():
-        mark_new(folder)
+        mark_new(folder.watched)
         folder.founding.unlink(missing_ok=True)
         sync_folder(folder.path)

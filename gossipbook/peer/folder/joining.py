@@ -53,7 +53,7 @@ async def join(
         folder.require_not_founding()
         is_key_new, is_returning = not folder.key.exists(), folder.network.exists()
         if not is_returning:
-            Start(alone=alone, folder=FileEvidence(FileState.NEW))  # raises for a conflict
+            Start(alone=alone, files=FileEvidence(FileState.NEW))  # raises for a conflict
             guest_name = folder.member_name(name)
             keypair = await in_thread(folder.load_or_create_key)
             guest = Guest(invitation, folder, keypair, guest_name, is_key_unused=is_key_new)

@@ -4,6 +4,7 @@
 
 import random
 from collections import Counter
+from dataclasses import replace
 from functools import cache
 
 import trio
@@ -11,7 +12,7 @@ from campaigns.crash.scratch import scratch
 from campaigns.folders.judge import Judge, Violation
 from campaigns.folders.machines import without_sockets
 from campaigns.folders.market import Market
-from campaigns.folders.steps import Story, draw_story, short_stories
+from campaigns.folders.steps import BY_PATH, Story, draw_story, short_stories
 from campaigns.folders.users import Users, give_addresses
 
 from gossipbook.testing.determinism import run_deterministically
@@ -34,6 +35,12 @@ def play_short_story(seed):
     """Play one of the stories of up to three steps. Consecutive seeds go through them all."""
     stories = _short_stories()
     return play(stories[seed % len(stories)])
+
+
+def play_story_of_files(seed):
+    """Play the seed's story with members who restart as `gossipbook peer` does."""
+    story = draw_story(seed)
+    return play(replace(story, steps=(BY_PATH, *story.steps)))
 
 
 def play(story):

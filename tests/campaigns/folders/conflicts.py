@@ -29,6 +29,7 @@ class Run:
     """The same for a member who has been the sole witness, and has another role by now."""
     is_vouched_for: bool
     """Whether its user has passed ``alone=True``."""
+    accepts_loss: bool
     must_hear_all: bool
     """Whether its folder has visibly changed, and its user has not accepted a loss."""
     began_s: float
@@ -48,7 +49,13 @@ class Run:
             return False
         report_count = sum(at_s + TELLING_S <= now_s for at_s in self.reports_s.values())
         is_trusted = self.is_vouched_for or (self.is_untouched and report_count < 2)
-        return is_trusted or bool(self.answers_s) or self.has_asked_in_vain(now_s)
+        if is_trusted or self.answers_s:
+            return True
+        return self.has_asked_in_vain(now_s) or self.has_given_up(now_s)
+
+    def has_given_up(self, now_s):
+        """Return whether the user has accepted a loss, and members have had the time to answer."""
+        return self.accepts_loss and now_s >= self.began_s + RECOVERY_S
 
     def has_asked_in_vain(self, now_s):
         """Return whether a former sole witness has had to rely on her folder."""
@@ -123,7 +130,13 @@ class Conflict(NamedTuple):
 
 
 def _nobody_holds_it(conflict):
-    return not conflict.holders
+    """A key that was removed is no member. Giving up on it still takes the user's consent."""
+    if not conflict.holders:
+        return True
+    if not conflict.run.has_given_up(conflict.later.at_s):
+        return False
+    replica = conflict.later.process.peer.running.replica
+    return all(replica.is_closed(holder.process.peer.peer_id) for holder in conflict.holders)
 
 
 def _only_absent_members_hold_it(conflict):

@@ -43,6 +43,7 @@ class Market:
         self._old_stores, self._backups = defaultdict(list), defaultdict(list)
         self._chowned = set()  # since their last start
         self._behind_nat = set()
+        self._opens_by_path = False
         self._admissions = {}  # a late guest's first seal
 
     def note(self, text):
@@ -158,6 +159,7 @@ class Market:
             is_untouched=machine in self._untouched,
             is_untouched_former=machine in self._untouched_former,
             is_vouched_for="alone" in options,
+            accepts_loss="accept_loss" in options,
             must_hear_all=machine in self._in_doubt and not {"alone", "accept_loss"} & {*options},
             began_s=process.began_s,
         )
@@ -170,8 +172,11 @@ class Market:
     async def open(self, machine, **options):
         self.note(f"{machine.folder.name} starts {options or ''}")
         is_untouched = self._settle_chown(machine)
-        process = await self._run(machine, gb.open_folder, machine.folder, **options)
-        if is_untouched and process.folder_state is not FileState.UNTOUCHED:
+        if self._opens_by_path:
+            process = await self._run(machine, machine.open_files, self._network, **options)
+        else:
+            process = await self._run(machine, gb.open_folder, machine.folder, **options)
+        if is_untouched and process.file_state is not FileState.UNTOUCHED:
             raise Violation(f"chown: {process} takes a change of owner for a copy")
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")
@@ -201,7 +206,7 @@ class Market:
         if may_have_recovered and self._reaches_watermark(machine):
             self._in_doubt.discard(machine)
         is_trusted = machine not in self._in_doubt
-        folder = MemberFolder(machine.folder)
+        folder = MemberFolder(machine.folder).watched
         has_hosted = folder.watermark.exists() and not Watermark.read(folder).is_guest
         is_former = has_hosted and not is_sole_witness
         _include(self._untouched, machine, is_trusted and is_sole_witness)
@@ -312,6 +317,9 @@ class Market:
                 self._admissions[member] = machine.history().sealed.id
         self.note(f"the members are {self.names}")
 
+    async def by_path(self):
+        self._opens_by_path = True
+
     async def wait(self):
         await self.trade(RECOVERY_S + 2, is_quiet=True)
 
@@ -381,7 +389,7 @@ class Market:
     def _reaches_watermark(self, machine):
         """A watermark may name more than it must have recorded."""
         key, replica = self.key_of(machine.member), machine.history()
-        named = Watermark.read(MemberFolder(machine.folder))
+        named = Watermark.read(MemberFolder(machine.folder).watched)
         return (
             replica.sealed.number >= named.seal_number
             and replica.head(key).length >= named.log_length

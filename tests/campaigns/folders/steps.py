@@ -49,6 +49,9 @@ class Step(NamedTuple):
 WAIT = Step("wait")
 """Lets a recovery run its course, before the users begin to mend things. Only plots have it."""
 
+BY_PATH = Step("by_path")
+"""From then on, each start gives ``open_peer`` a ``Keypair`` and the path of the store."""
+
 
 @dataclass(frozen=True)
 class Story:

@@ -67,6 +67,10 @@ REGRESSIONS = [
         "restore_backup ann, start bob, start ann, wait, chown ann, start eve"
     ),
     "1 guests, seed 1: copy bob, start_copy bob, replace, stop bob, stop bob, start_copy bob",
+    (
+        "1 guests, seed 1: copy bob, start_copy bob, replace, stop bob, lose_folder bob, "
+        "start_copy bob"
+    ),
 ]
 
 

@@ -244,7 +244,9 @@ class Users:
         await market.open(machine, accept_loss=True)
 
     async def _start_latest_copy(self, machine):
-        """Start alone, which the advice allows only for the latest copy, or else run that copy."""
+        """Start alone, which the advice allows only for the latest copy, or else run that copy. If
+        that has lost its store, accept the loss.
+        """
         market = self._market
         key = market.key_of(machine.member)
 
@@ -254,6 +256,8 @@ class Users:
 
         if any(progress(copy) > progress(machine) for copy in self._other_copies(machine)):
             await self._give_up(machine)
+        elif any(copy.history() is None for copy in self._other_copies(machine)):
+            await self._accept_loss(machine, "the copy that has run meanwhile is lost")
         else:
             await market.close(machine)
             await market.open(machine, alone=True)

@@ -135,7 +135,7 @@ class Sweep:
 
     @property
     def _may_wait(self):
-        """Whether the program itself takes an unused store for a lost one."""
+        """Whether the key has no usage record, so that an unused store may pass for a lost one."""
         return self._case.form == Form.KEYPAIR and self._case.procedure not in RECOVERIES
 
     def _is_drawn(self, share):

@@ -41,10 +41,12 @@ class Kind(NamedTuple):
 OPEN = Kind("open")
 SOLE = Kind("sole", witnesses=("ann",))
 HOST = Kind("host", host="ann")
+CLUB = Kind("club", witnesses=("ann",), lists_members=True)
 KINDS = (
     OPEN,
     Kind("listed", lists_members=True),
     SOLE,
+    CLUB,
     Kind("four", witnesses=("ann", "bob", "cat", "dan"), holders=("bob", "dan")),
     Kind("pruned", witnesses=("bob",), prunes=True),
     Kind("pruned-sole", witnesses=("ann",), prunes=True),
@@ -66,6 +68,12 @@ class Procedure(StrEnum):
     """The same, but Cat holds her first order."""
     RESTORED = "restored"
     """A start from a backup, which lacks her second order."""
+    LOST_DISK = "lost-disk"
+    """A start with nothing but a copy of her key. Cat holds none of her orders."""
+    OLD_STORE = "old-store"
+    """A start from a plain copy of her store, which lacks her second order."""
+    OLD_DISK = "old-disk"
+    """The same on a new disk, which has no watermark."""
     FOLLOW = "follow"
     """Her first start after Bob has continued the network."""
     BACKUP = "backup"
@@ -74,7 +82,9 @@ class Procedure(StrEnum):
     """`gossipbook continue`, on her store."""
 
 
-RECOVERIES = (Procedure.LOST, Procedure.LOST_PART, Procedure.RESTORED)
+NEW_DISKS = (Procedure.LOST_DISK, Procedure.OLD_DISK)
+PLAIN_COPIES = (Procedure.OLD_STORE, Procedure.OLD_DISK)
+RECOVERIES = {Procedure.LOST, Procedure.LOST_PART, Procedure.RESTORED, *NEW_DISKS, *PLAIN_COPIES}
 COMMANDS = (Procedure.BACKUP, Procedure.CONTINUE)
 
 
@@ -84,9 +94,9 @@ class Form(StrEnum):
     PATH = "path"
     """``open_peer`` gets the path of the key."""
     KEYPAIR = "keypair"
-    """It gets ``Keypair.load_or_create``. With witnesses, it adds ``rejoin=True`` if the key's file
-    existed.
-    """
+    """It gets ``Keypair.load_or_create``. A key that the genesis names has no usage record."""
+    KEYGEN = "keygen"
+    """The same, but the key has one."""
     FOLDER = "folder"
 
 
@@ -121,13 +131,15 @@ class Case(NamedTuple):
     def safe_wait_s(self):
         """How long a start can run without the holders, and still waits for them."""
         awaits_redials = self.kind == OPEN and self.procedure != Procedure.LOST_PART
-        return LONG_WAIT_S if awaits_redials or self.kind in (SOLE, HOST) else SHORT_WAIT_S
+        return LONG_WAIT_S if awaits_redials or self.kind in (SOLE, HOST, CLUB) else SHORT_WAIT_S
 
     @property
     def holders_delay_s(self):
         """How much later than Ann and Cat the holders come to the last start."""
         if self.procedure not in (*RECOVERIES, Procedure.BACKUP):
             return 0
+        if self.kind == CLUB:
+            return AFTER_ALL_WAITS_S  # a roll call has no limit
         return self.safe_wait_s if self.kind.witnesses or self.kind.host else AFTER_ALL_WAITS_S
 
 
@@ -145,6 +157,10 @@ def _procedures(kind):
         omitted.add(Procedure.JOIN)  # the network cannot run before she has
     if kind.host == "bob" or kind.prunes:
         omitted.add(Procedure.FIRST)  # an invitation or a pruned history needs a past
+    if not kind.witnesses:
+        omitted |= {*NEW_DISKS, *PLAIN_COPIES}  # the campaign ``folders`` has those of folders
+    elif kind.witnesses != ("ann",):
+        omitted.add(Procedure.OLD_DISK)  # only a sole witness's copy promises to wait
     return [procedure for procedure in Procedure if procedure not in omitted]
 
 
@@ -158,11 +174,15 @@ def _companies(kind, procedure):
 
 
 def _forms(kind, procedure, company):
-    """Return both forms for the open network, and elsewhere for a new key and one lost store."""
+    """Return all forms for the open network, and elsewhere for a new key and one lost store."""
     if kind.host:
         return [Form.FOLDER]
     if kind == OPEN and procedure not in COMMANDS:
         return [Form.PATH, Form.KEYPAIR]
-    if procedure == Procedure.FIRST or (procedure, company) == (Procedure.LOST, Company.CAT):
+    if procedure == Procedure.FIRST:
+        return [Form.PATH, Form.KEYPAIR, Form.KEYGEN]
+    if procedure in (*NEW_DISKS, *PLAIN_COPIES):
+        return [Form.KEYPAIR]
+    if (procedure, company) == (Procedure.LOST, Company.CAT):
         return [Form.PATH, Form.KEYPAIR]
     return [Form.PATH]

@@ -5,7 +5,7 @@ which repeats the same command and must bring all of Ann's orders to trade exact
 from functools import partial
 
 import trio
-from campaigns.stops.cases import COMMANDS, RECOVERIES, Procedure
+from campaigns.stops.cases import COMMANDS, NEW_DISKS, PLAIN_COPIES, RECOVERIES, Procedure
 from campaigns.stops.judge import QUANTITIES, Fault
 from campaigns.stops.steps import Run
 from campaigns.stops.world import KEYS, until
@@ -40,13 +40,15 @@ async def live_past(world):
         return
     await _trade(world, orders=0)
     world.is_new_network = False
-    if procedure in (Procedure.LOST, Procedure.RESTORED, Procedure.BACKUP):
+    if procedure in {*RECOVERIES, Procedure.BACKUP} - {Procedure.LOST_PART}:
         await world.crash("cat")
     await _trade(world, orders=1)
     if procedure == Procedure.BACKUP:
         return
     if procedure == Procedure.RESTORED:
         _back_up(world)
+    if procedure in PLAIN_COPIES:
+        world.ann.save_store(world.ann.folder / "backup")
     if procedure == Procedure.LOST_PART:
         await world.crash("cat")
     await _trade(world, orders=2)
@@ -84,8 +86,10 @@ async def _prune(world):
 
 
 def _lose_store(world):
-    """Delete Ann's store, and restore her backup if she has one."""
+    """Delete Ann's store, and restore her backup or copy if she has one."""
     world.ann.delete_store()
+    if world.case.procedure in NEW_DISKS:
+        (world.ann.folder / "me.watermark").unlink()
     if (saved := world.ann.folder / "backup").exists():
         world.ann.restore_store(saved)
 

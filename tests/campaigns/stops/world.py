@@ -16,6 +16,7 @@ import gossipbook as gb
 from gossipbook.peer.final import watermark
 from gossipbook.peer.folder import joining
 from gossipbook.testing.determinism import run_deterministically
+from gossipbook.util import key_usage
 
 TEA = gb.Market("TEA")
 KEYS = {
@@ -55,6 +56,9 @@ class World:
             machine.folder.mkdir(parents=True, mode=0o700)
             if not self.kind.host and (name != "ann" or self.kind.needs_keygen):
                 KEYS[name].save(machine.folder / "me.key")
+        if self.case.form == Form.KEYGEN:
+            with _repeatable():
+                key_usage.record_networks(self.ann.folder / "me.key", ())
 
     def play(self, story):
         """Run ``story(world)`` in trio's main task, and return its result."""
@@ -191,11 +195,9 @@ class World:
     def _open_files(self, machine, **options):
         key = machine.folder / "me.key"
         if machine is not self.ann:
-            if self.is_new_network or self.case.form == Form.KEYPAIR:
+            if self.is_new_network or self.case.form != Form.PATH:
                 key = KEYS[machine.member]
-        elif self.case.form == Form.KEYPAIR:
-            is_new_witness = self.is_new_network and "ann" in self.kind.witnesses
-            options["rejoin"] = self.has_witnesses and key.exists() and not is_new_witness
+        elif self.case.form != Form.PATH:
             key = gb.Keypair.load_or_create(key)
         return gb.open_peer(
             self.genesis,
@@ -248,6 +250,8 @@ def _repeatable():
     with ExitStack() as stack:
         stack.enter_context(patch.object(joining, "ask_inviter", ask_inviter))
         stack.enter_context(patch.object(watermark, "_times_of", times_that_copies_keep))
+        stack.enter_context(patch.object(watermark, "birth_ns", lambda path: None))
+        stack.enter_context(patch.object(key_usage, "_fingerprint", lambda *paths: "same"))
         stack.enter_context(patch.object(watermark, "WRITE_NS", 1 << 62))
         handler = signal.signal(signal.SIGINT, signal.default_int_handler)
         stack.callback(signal.signal, signal.SIGINT, handler)

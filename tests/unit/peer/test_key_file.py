@@ -217,7 +217,7 @@ async def test_advice_for_a_dangling_link_works():
 def test_key_is_saved_by_a_python_without_hard_links(monkeypatch):
     monkeypatch.delattr("os.link")
     assert gb.Keypair.load_or_create("ann.key").peer_id == gb.Keypair.load("ann.key").peer_id
-    assert [path.name for path in Path().iterdir()] == ["ann.key"]
+    assert key_files() == ["ann.key", "ann.key.networks"]
 
 
 def test_drive_without_modes_gets_advice_beyond_chmod(monkeypatch):

@@ -39,7 +39,7 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
 @pytest.mark.parametrize(
     ("is_loaded", "options", "wait_s", "warns"),
     [
-        (False, {}, 0, True),
+        (False, {}, 2, True),
         (True, {}, 2, True),
         (True, {"alone": True}, 0, False),
         (True, {"transport": None}, 0, False),
@@ -58,9 +58,9 @@ async def test_unanswered_start_with_witnesses_warns_even_without_logging(
         options["store"] = options["store"]()
     async with gb.open_peer(genesis, key, **options) as peer:
         await peer.submit(limit())
-    assert "rejoin=True" not in capsys.readouterr().err
+    assert "forks its log" not in capsys.readouterr().err
     key, start_s = gb.Keypair.load(tmp_path / "key") if is_loaded else key, trio.current_time()
     async with gb.open_peer(genesis, key, **options) as peer:
         assert trio.current_time() - start_s == pytest.approx(wait_s)
-        assert ("rejoin=True" in capsys.readouterr().err) == (warns and witness_count > 0)
+        assert ("forks its log" in capsys.readouterr().err) == (warns and witness_count > 0)
         assert peer.can_submit

@@ -41,7 +41,7 @@ def test_network_that_lists_keys_is_started_with_key_and_store(toml: Path, keys:
     advice = run(toml).stderr
     assert "gossipbook peer --network" in advice and "keygen" in advice
     has_witnesses = keys.startswith("witnesses")
-    assert (ALONE_RULE in advice, "--rejoin" in advice) == (has_witnesses, has_witnesses)
+    assert (ALONE_RULE in advice) == has_witnesses
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from gossipbook.finality.consensus.messages import Seals, Votes
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.framework.claims import MAX_PAUSES
 from gossipbook.gossip.signing.first_state import FileEvidence, FileState
-from gossipbook.peer.folder.resuming import FolderStore
+from gossipbook.peer.watched_files import FolderStore
 from gossipbook.services import health
 
 HOST, BOB, CAT = range(3)

@@ -19,7 +19,7 @@ from gossipbook.gossip.signing.first_state import (
     FirstState,
 )
 from gossipbook.gossip.signing.signer import UNCHECKED
-from gossipbook.peer.folder.resuming import FolderStore
+from gossipbook.peer.watched_files import FolderStore
 from gossipbook.replica.stored import NEVER
 
 KEY = keypair(1)
@@ -45,10 +45,10 @@ async def opening(facts, path):
         genesis = CLUB.changed(witnesses=[keypair(2).peer_id])
     elif {Fact.ACCEPT_LOSS, Fact.NO_WITNESSES} <= facts:
         genesis = CLUB.changed(witnesses=())
-    async with gb.open_peer(genesis, KEY, store=path, alone=True) as peer:
+    store = gb.MemoryStore() if facts == {Fact.INCOMPLETE_STORE} else gb.SqliteStore(path)
+    async with gb.open_peer(genesis, KEY, store=store, alone=True) as peer:
         if Fact.UNUSED_FILE not in facts:
             await peer.submit(limit())
-    store = gb.SqliteStore(path)
     states = facts & {*FileState}
     if states or facts & {Fact.OTHER_ROLE, Fact.LOST_STORE}:
         is_marked = facts & {Fact.LOST_STORE, Fact.NEEDS_LINK}

@@ -94,7 +94,7 @@ async def test_wait_without_a_limit_is_announced_once_although_nobody_is_linked(
 async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
     shop = Shop(**WITNESSED)
     files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
-    gb.Keypair.generate().save(files["key_path"])
+    key(ANN).save(files["key_path"])
     async with shop.open(VISITOR, ANN):
         async with shop.open(ANN, VISITOR, **files) as ann:
             await trio.sleep(100)

@@ -61,7 +61,7 @@ def test_missing_permissions_are_explained(tmp_path, monkeypatch, caplog):
 
 
 def test_no_key_is_left_on_a_file_system_without_permissions(tmp_path, monkeypatch):
-    monkeypatch.setattr(gb.Keypair, "save", lambda _, path: (path.touch(), path.chmod(0o777)))
+    monkeypatch.setattr(gb.Keypair, "_write_to", lambda _, path: (path.touch(), path.chmod(0o777)))
     with pytest.raises(gb.UsageError, match="ignores permissions"):
         fill(tmp_path / "ann")
     assert not os.listdir(tmp_path)

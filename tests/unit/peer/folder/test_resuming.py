@@ -274,4 +274,4 @@ async def test_folder_of_a_network_without_witnesses_opens_and_keeps_its_waterma
     async with gb.open_folder("ann", listen=False) as ann:
         await ann.submit(ORDER)
         assert len(ann.orders("DEMO")) == 2
-    assert folder.watermark.exists()
+    assert folder.watched.watermark.exists()

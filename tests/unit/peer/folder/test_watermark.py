@@ -46,7 +46,7 @@ def is_lost(folder):
 def test_missing_store_is_lost_also_after_an_interrupted_recovery(ann, has_watermark):
     ann.store.unlink()
     if not has_watermark:
-        ann.watermark.unlink()
+        ann.watched.watermark.unlink()
     assert is_lost(ann) and is_lost(ann)
 
 
@@ -67,13 +67,13 @@ async def test_deleting_the_watermark_does_not_let_a_half_recovered_store_start_
 @pytest.mark.parametrize("content", [b"", b"not a database" * 100])
 def test_empty_or_corrupt_store_is_refused_with_its_remedy(ann, content):
     ann.store.write_bytes(content)
-    with pytest.raises(gb.StoreError, match="--rejoin"):
+    with pytest.raises(gb.StoreError, match="start again"):
         is_lost(ann)
 
 
 @pytest.mark.parametrize("bounds", [{}, {"seal_number": 1}, {"log_length": 1}], ids=str)
 def test_after_a_crash_the_store_must_have_reached_the_watermark(ann, bounds):
-    replace(Watermark.read(ann), store_times=None, **bounds).write(ann)
+    replace(Watermark.read(ann.watched), store_times=None, **bounds).write(ann.watched)
     assert is_lost(ann) == bool(bounds)
 
 
@@ -85,21 +85,23 @@ async def test_watermark_records_what_a_brief_link_may_hold_and_nothing_later():
         await until(lambda: not eve.peers(), "bob has left")
         published = eve.replica.head(eve.peer_id).length, eve.finality.seal
         await place(eve)
-    watermark = Watermark.read(MemberFolder(Path("eve")))
+    watermark = Watermark.read(MemberFolder(Path("eve")).watched)
     assert (watermark.log_length, watermark.seal_number) == published
     assert await trade(start("eve"))
 
 
 def test_restored_watermark_confirms_nothing_but_keeps_its_bounds(ann):
-    replace(Watermark.read(ann), seal_number=7).write(ann)
-    fields = json.loads(ann.watermark.read_text())
-    ann.watermark.write_text(json.dumps(fields | {"written_ns": fields["written_ns"] - 10**10}))
-    assert state_of(ann) is COPIED and Watermark.read(ann).seal_number == 7
+    replace(Watermark.read(ann.watched), seal_number=7).write(ann.watched)
+    fields = json.loads(ann.watched.watermark.read_text())
+    ann.watched.watermark.write_text(
+        json.dumps(fields | {"written_ns": fields["written_ns"] - 10**10})
+    )
+    assert state_of(ann) is COPIED and Watermark.read(ann.watched).seal_number == 7
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"written_ns": 0, "log_length": "x"}', "\xff"])
 def test_corrupt_watermark_confirms_nothing(ann, content):
-    ann.watermark.write_text(content, "latin-1")
+    ann.watched.watermark.write_text(content, "latin-1")
     assert state_of(ann) is COPIED
 
 
@@ -114,12 +116,12 @@ def test_folder_is_untouched_only_with_the_files_of_the_last_run(ann, restored):
         shutil.copy2(f"copy/{getattr(ann, restored).name}", "ann")
     for _ in "first start", "next start, though no member has confirmed the log":
         assert state_of(ann) is (UNTOUCHED if restored == "nothing" else COPIED)
-        mark_running(ann)
-        mark_stopped(ann)
+        mark_running(ann.watched)
+        mark_stopped(ann.watched)
 
 
 def test_failed_start_does_not_mark_the_store_of_a_running_peer_as_stopped(ann):
-    mark_running(ann)
-    with ann.locked():
-        mark_stopped(ann)
-    assert Watermark.read(ann).store_times is None
+    mark_running(ann.watched)
+    with ann.watched.locked():
+        mark_stopped(ann.watched)
+    assert Watermark.read(ann.watched).store_times is None

@@ -1,0 +1,327 @@
+"""Outside a member's folder, a store with witnesses that is lost or copied signs no second history.
+
+Ann is the sole witness. Cat leaves early, and so confirms an old store in good faith. Only Bob
+holds Ann's order, which has the price 50.
+"""
+
+import shutil
+import sqlite3
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import trio
+from support.permissions import FILE_TICK_S, reset_permissions
+from support.protocol_driver import key
+from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
+from support.virtual_time import virtual_time
+
+import gossipbook as gb
+from gossipbook.gossip.signing.first_state import FirstState
+from gossipbook.peer import inspection
+from gossipbook.replica.recovery_mark import WATERMARK_KEY
+from gossipbook.replica.stored import Write
+from gossipbook.storage.sqlite.database import MAX_PEERS
+from gossipbook.util.birth_time import birth_ns
+
+pytestmark = pytest.mark.long
+
+CAT = 3
+DISK = Path("disk")
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    DISK.mkdir()
+
+
+class Club(Shop):
+    """Ann's program loads her key, unless ``argument`` makes something else of its path."""
+
+    def __init__(self, *, is_open=False, argument=gb.Keypair.load):
+        ann = gb.Keypair.load_or_create(DISK / "ann.key").peer_id
+        members = None if is_open else [ann, key(BOB).peer_id, key(CAT).peer_id]
+        super().__init__(members=members, witnesses=[ann])
+        self._argument = argument
+        self._stores = {BOB: gb.MemoryStore(), CAT: gb.MemoryStore()}
+
+    def ann(self, **options):
+        options.setdefault("store", DISK / "ann.db")
+        return self.open(ANN, key_path=self._argument(DISK / "ann.key"), **options)
+
+    def member(self, number):
+        return self.open(number, ANN, store=self._stores[number])
+
+    async def trade(self):
+        """Leave a copy of Ann's disk from before her order in the folder ``monday``."""
+        async with self.ann() as ann, self.member(BOB) as bob, self.member(CAT) as cat:
+            await cat.place(order("buy", 10), retry=True)
+            await gb.wait_until_equal([ann, bob, cat])
+        shutil.copytree(DISK, "monday")
+        async with self.ann() as ann, self.member(BOB) as bob:
+            await ann.place(order("sell", 50), retry=True)
+            await bob.place(order("buy", 50), retry=True)
+        time.sleep(FILE_TICK_S)
+
+    async def check_recovery(self):
+        """Ann signs nothing until Bob is back, and her first final trade is still that with him."""
+        async with self.ann() as ann, self.member(CAT):
+            with trio.move_on_after(120):
+                await ann.submit(order("sell", 10), retry=True)
+                pytest.fail("she has signed")
+            async with self.member(BOB):
+                with trio.fail_after(120):
+                    await ann.place(order("sell", 10), retry=True)
+                assert [trade.price for trade in await ann.ledger("TEA")] == [50, 10]
+
+
+def order(side, price):
+    return gb.LimitOrder("TEA", side, price=price, quantity=1)
+
+
+def delete(pattern):
+    for path in DISK.glob(pattern):
+        path.unlink()
+
+
+def restore(pattern):
+    for path in Path("monday").glob(pattern):
+        shutil.copy2(path, DISK)
+
+
+def without_file(path):
+    return gb.Keypair.from_seed(gb.Keypair.load(path).seed)
+
+
+def forget_watermark():
+    """Make the store one of release 0.16."""
+    delete("ann.watermark")
+    delete("*.stopped")
+    with closing(sqlite3.connect(DISK / "ann.db")) as connection, connection:
+        connection.execute("DELETE FROM peers WHERE peer_id = ?", (WATERMARK_KEY,))
+
+
+ACCIDENTS = {
+    "lost store": ("ann.db*", "nothing"),
+    "lost store and watermark": ("ann.[dw]*", "nothing"),
+    "old store": ("ann.db*", "ann.db"),
+    "old store written in place": ("nothing", "ann.db"),
+    "new disk with the key": ("*", "ann.key"),
+    "new disk with key and store": ("*", "ann.[kd][eb]*"),
+    "new disk with everything": ("*", "*"),
+}
+"""The files that are deleted, and those that are then restored."""
+
+
+def suffer(accident):
+    deleted, restored = ACCIDENTS[accident]
+    delete(deleted)
+    restore(restored)
+
+
+@pytest.mark.parametrize("accident", ACCIDENTS)
+@virtual_time
+async def test_sole_witness_of_a_closed_group_awaits_every_member(accident):
+    club = Club()
+    await club.trade()
+    suffer(accident)
+    await club.check_recovery()
+
+
+@pytest.mark.parametrize("accident", ["lost store", "old store"])
+@pytest.mark.parametrize("argument", [str, without_file])
+@virtual_time
+async def test_sole_witness_of_an_open_network_awaits_what_its_watermark_records(
+    accident, argument
+):
+    club = Club(is_open=True, argument=argument)
+    await club.trade()
+    suffer(accident)
+    with pytest.raises(gb.UsageError, match="older than its watermark"):
+        async with club.ann(alone=True):
+            pass
+    await club.check_recovery()
+
+
+@virtual_time
+async def test_restored_key_of_an_open_network_signs_nothing_without_a_link():
+    club = Club(is_open=True)
+    await club.trade()
+    suffer("new disk with the key")
+    async with club.ann() as ann:
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await ann.submit(ORDER)
+
+
+@virtual_time
+async def test_cancelled_start_does_not_vouch_for_a_copy():
+    club = Club()
+    async with club.ann(alone=True):
+        pass
+    time.sleep(FILE_TICK_S)
+    (DISK / "ann.db").write_bytes((DISK / "ann.db").read_bytes())
+    with trio.CancelScope(deadline=0):
+        async with club.ann():
+            pass
+    async with club.ann() as ann:
+        assert ann.running.first_state is FirstState.RECOVER
+
+
+@virtual_time
+async def test_moved_store_is_told_to_start_alone_and_that_lasts(caplog):
+    club = Club()
+    await club.trade()
+    DISK.rename("old")
+    shutil.copytree("old", DISK)
+    async with club.ann() as ann:
+        assert "start once with --alone" in caplog.text and not ann.can_submit
+    async with club.ann(alone=True) as ann:
+        await ann.place(ORDER)
+    async with club.ann() as ann, club.member(CAT):
+        assert await seconds_to_submit(ann) < 3
+
+
+def rewrite_key():
+    keypair = gb.Keypair.load(DISK / "ann.key")
+    delete("ann.key*")
+    keypair.save(DISK / "ann.key")
+
+
+def move_and_chown():
+    if birth_ns(DISK) is None:
+        pytest.skip("this file system has no birth times")
+    DISK.rename("old")
+    DISK.mkdir()
+    for path in Path("old").iterdir():
+        path.rename(DISK / path.name)
+    reset_permissions(DISK)
+
+
+@pytest.mark.parametrize("change", [forget_watermark, rewrite_key, move_and_chown])
+@virtual_time
+async def test_store_of_the_last_run_needs_no_roll_call(change):
+    club = Club()
+    await club.trade()
+    change()
+    async with club.ann():  # nobody confirms this run
+        pass
+    async with club.ann() as ann, club.member(CAT):
+        assert await seconds_to_submit(ann) < 3
+
+
+@virtual_time
+async def test_store_of_an_older_release_is_protected_from_its_first_start():
+    club = Club()
+    await club.trade()
+    forget_watermark()
+    async with club.ann():
+        pass
+    time.sleep(FILE_TICK_S)
+    shutil.copy(DISK / "ann.db", "copy.db")
+    async with club.ann(store="copy.db") as ann:
+        assert ann.running.first_state is FirstState.RECOVER
+
+
+@virtual_time
+async def test_new_key_under_an_old_name_ignores_the_watermark_that_is_left():
+    await Club().trade()
+    delete("ann.[kd][eb]*")
+    async with Club(is_open=True).ann() as ann:
+        assert await seconds_to_submit(ann) < 0.5
+
+
+@virtual_time
+async def test_many_addresses_do_not_displace_the_record_of_the_watermark():
+    genesis, store = Shop().genesis, gb.SqliteStore("ann.db")
+    async with store.open(genesis, key(ANN).peer_id) as opened:
+        await opened.write(Write(peers={WATERMARK_KEY: b""}))
+        await opened.write(Write(peers={(9 + n).to_bytes(32): b"at" for n in range(MAX_PEERS)}))
+    async with store.open(genesis, key(ANN).peer_id) as opened:
+        assert WATERMARK_KEY in opened.stored.peers
+
+
+# ---------------------------------------------------------------- first starts
+
+
+@pytest.mark.parametrize("argument", [str, gb.Keypair.load])
+@virtual_time
+async def test_new_key_signs_at_once_in_each_of_its_networks(argument, caplog):
+    club = Club(is_open=True, argument=argument)
+    for name in "first", "second":
+        club.genesis = club.genesis.changed(name=name)
+        async with club.ann(store=f"{name}.db") as ann:
+            await ann.place(ORDER)
+    assert trio.current_time() < 1 and not caplog.text
+
+
+@pytest.mark.parametrize(("is_open", "wait_s"), [(False, 20), (True, 44)])
+@virtual_time
+async def test_copied_key_begins_after_a_wait_although_a_member_never_comes(is_open, wait_s):
+    club = Club(is_open=is_open)
+    rewrite_key()
+    config = gb.GossipConfig(rejoin_times_out=False)
+    async with club.ann(config=config):  # a first attempt finds nobody
+        await trio.sleep(10)
+    async with club.ann(config=config) as ann, club.member(BOB):
+        with trio.fail_after(wait_s + 5):
+            await ann.place(ORDER)
+    assert trio.current_time() > 10 + wait_s - 1
+
+
+@pytest.mark.parametrize("argument", [str, gb.Keypair.load], ids=["new", "copied"])
+@virtual_time
+async def test_three_of_four_new_witnesses_begin_to_vote_after_a_lonely_start(argument):
+    keys = [gb.Keypair.load_or_create(DISK / f"{number}.key") for number in range(4)]
+    shop = Shop(witnesses=[keypair.peer_id for keypair in keys])
+    if argument is not str:
+        delete("*.networks")
+
+    def start(number):
+        files = {"key_path": argument(DISK / f"{number}.key"), "store": DISK / f"{number}.db"}
+        return shop.open(number, *{0, 1} - {number}, **files)
+
+    async with start(0):
+        await trio.sleep(5)
+    async with start(0) as first, start(1), start(2):
+        with trio.fail_after(15):
+            await first.place(ORDER)
+
+
+# ---------------------------------------------------------------- what a lost store says
+
+
+@pytest.mark.parametrize("argument", [str, gb.Keypair.load])
+@virtual_time
+async def test_lost_store_that_starts_alone_does_not_know_its_position(argument):
+    shop = Shop()
+    gb.Keypair.generate().save(DISK / "ann.key")
+
+    def start():
+        files = {"key_path": argument(DISK / "ann.key"), "store": DISK / "ann.db"}
+        return shop.open(ANN, alone=True, **files)
+
+    for is_lost in False, False, True:
+        if is_lost:
+            delete("ann.db*")
+        async with start() as ann:
+            await ann.submit(ORDER)
+            assert inspection.lacks_history(ann) == is_lost
+    async with start() as ann:
+        assert inspection.lacks_history(ann)
+
+
+@virtual_time
+async def test_admitted_member_with_a_lost_store_is_not_told_that_it_is_none():
+    shop = Shop(members={"ann": key(ANN).peer_id}, witnesses=[key(ANN).peer_id])
+    async with shop.open(ANN, alone=True) as ann:
+        await ann.approve(gb.Admit(key(BOB).peer_id), wait=True)
+        async with shop.open(BOB, ANN, store=DISK / "bob.db") as bob:
+            await bob.place(ORDER, retry=True)
+        delete("bob.db*")
+        async with shop.open(BOB, store=DISK / "bob.db") as bob:
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="until it has heard from ann"):
+                await bob.submit(ORDER)
+            bob.join(ann.address)
+            await bob.place(ORDER, retry=True)

@@ -1,0 +1,83 @@
+"""A key counts as new only by a usage record that no copy or restore can bring back."""
+
+import errno
+import os
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+from support.permissions import FILE_TICK_S, reset_permissions
+
+import gossipbook as gb
+from gossipbook.util import key_usage
+from gossipbook.util.birth_time import birth_ns
+from gossipbook.util.key_usage import record_networks, used_networks
+
+KEY, RECORD = Path("disk/ann.key"), Path("disk/ann.key.networks")
+
+
+@pytest.fixture(autouse=True)
+def new_key(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    KEY.parent.mkdir()
+    gb.Keypair.generate().save(KEY)
+    time.sleep(FILE_TICK_S)
+
+
+def test_record_lists_networks_and_survives_a_move_and_a_chown():
+    assert used_networks(KEY) == []
+    if birth_ns(KEY) is None:
+        pytest.skip("this file system has no birth times")
+    record_networks(KEY, [b"one", b"two"])
+    KEY.parent.rename("moved")
+    reset_permissions(Path("moved"))
+    assert used_networks(Path("moved/ann.key")) == [b"one", b"two"]
+
+
+@pytest.mark.parametrize("has_birth_times", [True, False])
+@pytest.mark.parametrize("is_in_place", [True, False])
+def test_backup_of_an_unused_key_is_not_new_when_restored(
+    is_in_place, has_birth_times, monkeypatch
+):
+    if not has_birth_times:
+        monkeypatch.setattr(key_usage, "birth_ns", lambda path: None)
+        record_networks(KEY, [])
+    shutil.copytree("disk", "backup")
+    time.sleep(FILE_TICK_S)
+    record_networks(KEY, [b"one"])
+    if not is_in_place:
+        shutil.rmtree("disk")
+    shutil.copytree("backup", "disk", dirs_exist_ok=True)
+    assert used_networks(KEY) is None and used_networks(Path("backup/ann.key")) is None
+
+
+def test_record_in_a_read_only_folder_does_not_count(monkeypatch):
+    monkeypatch.setattr(os, "access", lambda path, mode: False)
+    assert used_networks(KEY) is None
+
+
+def test_record_that_cannot_be_extended_is_deleted(monkeypatch):
+    def fail(source, target):
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(os, "replace", fail)
+    record_networks(KEY, [b"one"])
+    assert not RECORD.exists()
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"no fingerprint\n"])
+def test_corrupt_record_does_not_count(content):
+    RECORD.write_bytes(content)
+    assert used_networks(KEY) is None
+
+
+@pytest.mark.trio
+async def test_key_that_may_have_signed_is_saved_without_a_record():
+    used, saved_twice = gb.Keypair.generate(), gb.Keypair.load_or_create("first.key")
+    async with gb.open_peer(gb.Genesis("shop", [gb.Market("TEA")]), used):
+        pass
+    others = used, saved_twice, gb.Keypair.load(KEY), gb.Keypair.from_seed(bytes(32))
+    for number, keypair in enumerate(others):
+        keypair.save(f"{number}.key")
+        assert used_networks(Path(f"{number}.key")) is None
