@@ -176,7 +176,9 @@ class Market:
             process = await self._run(machine, machine.open_files, self._network, **options)
         else:
             process = await self._run(machine, gb.open_folder, machine.folder, **options)
-        if is_untouched and process.file_state is not FileState.UNTOUCHED:
+        # By path, the watermark of a lost folder gives no evidence until the roll call has ended.
+        is_provisional = self._opens_by_path and process.file_state is FileState.UNMARKED
+        if is_untouched and not (process.file_state is FileState.UNTOUCHED or is_provisional):
             raise Violation(f"chown: {process} takes a change of owner for a copy")
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")
