@@ -24,7 +24,7 @@ from unit.peer.folder.markets import (
 import gossipbook as gb
 from gossipbook.finality.signing import recovery_wait
 from gossipbook.gossip.signing.first_state import FirstState
-from gossipbook.peer.final import watermark
+from gossipbook.peer.final import watch, watermark
 from gossipbook.peer.final.inviter import RETIRED
 from gossipbook.peer.folder import joining, readiness
 from gossipbook.peer.folder.member_folder import MemberFolder
@@ -99,8 +99,8 @@ async def test_sole_witness_is_told_that_an_invitation_is_to_another_market():
 
 
 async def test_watermark_shows_the_role_while_the_successor_runs(monkeypatch):
-    monkeypatch.setattr(watermark, "UPDATE_S", 0.02)
-    folder = MemberFolder(Path("bob"))
+    monkeypatch.setattr(watch, "UPDATE_S", 0.02)
+    folder = MemberFolder(Path("bob")).watched
     async with start() as ann, gb.join_market(ann.invite(), "bob") as bob:
         await until(lambda: watermark.Watermark.read(folder).is_guest, "he has a watermark")
         await hand_over(ann, bob)
@@ -241,7 +241,7 @@ async def test_no_disk_sync_runs_in_trios_thread(monkeypatch):
 
         return call
 
-    monkeypatch.setattr(watermark, "UPDATE_S", 0.01)
+    monkeypatch.setattr(watch, "UPDATE_S", 0.01)
     monkeypatch.setattr(os, "fsync", watched(os.fsync))
     monkeypatch.setattr(sqlite3, "connect", watched(sqlite3.connect))  # SQLite syncs by itself
     invitation, _ = await handed_over()
