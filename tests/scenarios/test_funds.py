@@ -225,14 +225,13 @@ def test_replacement_key_inherits_the_funds_and_gets_no_second_endowment(
     if has_forked:
         cluster.equivocate(SELLER)
         cluster.run_for(3)
-        assert cluster.peers[0].replica.is_closed(IDS[SELLER])
+        assert cluster.peers[0].replica.has_ended(IDS[SELLER])
     cluster.crash(SELLER)
-    inheritance = cluster.peers[0].available("X", IDS[SELLER])
     assert cluster.join() == HEIR
     approve(cluster, gb.Replace(IDS[SELLER], IDS[HEIR]))
     cluster.run_for(8)
     assert available(cluster, SELLER) == (0, 0)
-    assert available(cluster, HEIR) == (inheritance if has_forked else (3, 700))
+    assert available(cluster, HEIR) == (3, 700)
     assert place(cluster, HEIR, "sell", 4).reason == "insufficient-funds"
     assert place(cluster, HEIR, "sell", 1).state == "open"
     with pytest.raises(gb.UsageError, match="would change nothing"):

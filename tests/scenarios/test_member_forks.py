@@ -400,21 +400,24 @@ async def test_member_proves_no_fork_before_the_upgrade_is_certain(tmp_path):
 
 
 async def test_old_copy_of_a_promoted_key_proves_no_fork(tmp_path):
-    """The checkpoint that Bob installs still has him as a plain member."""
-    witnesses = ["ann", "cat", "dan", "eve"]
+    """Bob stops before his proof, and his store still has him as a plain member."""
+    witnesses = ["ann", "cat", "dan"]
     async with open_members(tmp_path, *witnesses[1:], witnesses=witnesses) as members:
         await members.order_from_copy(2)
         bob = await members.start_cut_off()
-        void = await bob.submit(bid(3))
-        longer = await bob.submit(bid(4))
+        voids = [await bob.submit(bid(price)) for price in (3, 4)]
         await fill_history(members.peers["ann"])
-        for name in witnesses[:3]:
+        with patch.object(NextLog, "after_step"):
+            members.network.heal()
+            await members.settle()
+            await members.stop("bob")
+        assert members.reported() == [void.command_id for void in voids]
+        for name in witnesses:
             await members.peers[name].approve(gb.Admit(bob.peer_id, witness=True))
-        await trio.sleep(70)
-        members.network.heal()
         await members.settle()
-        assert members.reported() == [void.command_id, longer.command_id]
-        assert await outcome(bob, longer) == gb.OrderVoided
+        bob = await members.start("bob", "ann")
+        await members.settle()
+        assert await outcome(bob, voids[1]) == gb.OrderVoided, "although its log has not ended"
         assert not bob.proofs() and final_bids(bob) == [1, 2]
 
 
@@ -469,6 +472,7 @@ async def test_carried_entries_stay_void_after_a_restart(tmp_path):
         assert sorted(members.reported()) == [receipt.command_id for receipt in carried]
         bob = await members.restart("bob", "ann")
         assert not any(map(bob.is_final, carried))
+        assert all(bob.replica.lost.is_void(receipt.entry_id) for receipt in carried)
         assert (await bob.place(bid(4))).receipt.order_id.seq == SECOND_LOG
 
 

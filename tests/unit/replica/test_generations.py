@@ -9,9 +9,11 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sel
 from gossipbook.errors import InvalidEntry, StoreError
 from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.finality.replica.seal_builder import SealBuilder
+from gossipbook.gossip.signing.first_state import held_length
 from gossipbook.log.entry import Header, decode_run, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import FinalSeal, Seal, SealedLog, UpgradeSeal
+from gossipbook.replica.stored import StoredState
 from gossipbook.storage.restoring import new_replica
 from gossipbook.storage.tape import TapeReader, TapeSeal, write_tape
 
@@ -159,6 +161,15 @@ def test_checkpoint_has_each_log_in_order_and_restores_an_empty_one():
     assert restored.frontier.root() == chain.replica.frontier.root()
     (entry,) = restored.add([in_log(bob, 2).write(hlc=at(0))], local_ms=NOW_MS).entries
     assert entry.merge_key == (at(500, 2), bob.author, 2 * 2**48)
+
+
+def test_store_that_records_only_its_first_log_still_reaches_its_watermark():
+    chain, bob, second = forked_once()
+    voided = second.branch(1).write()
+    stored = StoredState([*second.entries, voided], own_length=1)
+    assert held_length(bob.author, stored, chain.replica) == 2**48 + 2
+    chain.seal(proofs=[proof_against(second)])
+    assert held_length(bob.author, stored, chain.replica) == 2 * 2**48
 
 
 def test_log_that_no_seal_has_opened_takes_no_entry():
