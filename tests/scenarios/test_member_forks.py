@@ -486,6 +486,7 @@ async def test_more_carried_entries_than_fit_do_not_bar_their_author(tmp_path):
             await members.settle()
         reported = sorted(members.reported())
         assert 2 < len(reported) < 30
+        assert len(members.seen("bob", gb.CommandsVoided)) < len(reported) / 2, "they come together"
         assert reported == [receipt.command_id for receipt in carried[: len(reported)]]
         with trio.fail_after(5):
             await bob.place(bid(4))

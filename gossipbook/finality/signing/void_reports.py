@@ -85,6 +85,12 @@ class VoidReports(FinalityComponent):
         Those of a witness's present log could prove a fork, and so close its key.
         """
         replica = self._replica
+        runs: list[bytes] = []  # together, so that their author makes one report
         for entry in replica.carried.take(link.peer_id, seal_number=link.seal_number):
             if replica.has_ended(entry.author) or replica.survives_fork(entry.key):
-                self._outbox.send(link.id, News((encode_run([entry]),)))
+                runs.append(encode_run([entry]))
+            if sum(map(len, runs)) >= self._config.reply_bytes:
+                self._outbox.send(link.id, News(tuple(runs)))
+                runs = []
+        if runs:
+            self._outbox.send(link.id, News(tuple(runs)))
