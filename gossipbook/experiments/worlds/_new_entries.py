@@ -22,17 +22,20 @@ class NewEntries:
         self._order_counts: Counter[bytes] = Counter()  # by entry
         after_each_call(cluster._driver, "_verify", self._on_verify)
 
-    def _on_verify(self, _: None, peer: Any, verify: Any) -> None:
+    def _on_verify(self, _result: None, peer: Any, verify: Any) -> None:
         if unread := self._receipts[self._read_count :]:
             self._order_counts.update(receipt.entry_id for receipt in unread)
             self._read_count += len(unread)
-        for author, run in groupby(verify.entries, lambda entry: entry.author):
-            self._count(list(run), peer.replica.logs.get(author))
+        for _, run in groupby(verify.entries, lambda entry: entry.author):
+            self._count(list(run), peer.replica)
 
-    def _count(self, run: list[Entry], log: Any) -> None:
-        new = run
+    def _count(self, run: list[Entry], replica: Any) -> None:
+        new, log = run, replica.logs.get(run[0].author)
         if log is not None:
             new = [entry for entry in run if log.own_copy(entry) is None]
+            if log.forked_at is not None:  # an author verifies its void entries, to report them
+                end = max(log.forked_at, replica.wanted.get(log.author, 0))
+                new = [entry for entry in new if entry.seq < end]
         self.delivered_orders += sum(self._order_counts.get(entry.id, 1) for entry in new)
         self.repeat_count += len(run) - len(new)
         if not new:
