@@ -17,7 +17,7 @@ class Exemption(NamedTuple):
     covers: Callable[[Cluster, SimulatedPeer], object] = lambda cluster, peer: True
 
 
-_REFERENCE = "markets", "books", "outcomes", "ledger", "positions", "own orders"
+_REFERENCE = "keys", "markets", "books", "outcomes", "ledger", "positions", "own orders"
 _MEMORY = *_REFERENCE, "equal ledgers", "consistent books", "funds", "arrival order"
 
 UNCONVERGED = Exemption(
@@ -70,7 +70,7 @@ MISLED = Exemption(
 
 CONTINUED = Exemption(
     "The reference model starts from empty books, and receipts name entries of the old network.",
-    (*_REFERENCE, "receipts", "persisted first"),
+    (*_REFERENCE, "receipts", "void receipts", "void reports", "client ids", "persisted first"),
     lambda _, peer: peer.genesis.continues,
 )
 CORRUPTED = Exemption(

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 
 from oracles import against_reference as reference
+from oracles import forks
 from oracles.certificates import check_certificates
 from oracles.exemptions import AUTOMATIC, Exemption
 from oracles.receipts import check_receipts
@@ -35,6 +36,9 @@ CLUSTER_CHECKS = {
     "equal ledgers": checkers.check_ledger,
     "no false forks": checkers.check_no_false_forks,
     "receipts": check_receipts,
+    "void receipts": forks.check_void_receipts,
+    "void reports": forks.check_void_reports,
+    "client ids": forks.check_client_ids,
     "dated after waking": check_wakings,
     "consistent books": checkers.check_books,
     "funds": checkers.check_funds,
@@ -45,6 +49,7 @@ CLUSTER_CHECKS = {
 """Each takes a cluster whose ``correct_peers`` are those that are not exempt."""
 
 REFERENCE_CHECKS = {
+    "keys": forks.check_keys,
     "markets": reference.check_markets,
     "books": reference.check_books,
     "outcomes": reference.check_outcomes,

@@ -36,9 +36,9 @@ class NaiveKeys:
     def has_ended(self, log: bytes) -> bool:
         """A log that was never opened has not ended, even if its key is closed."""
         key, count = log[-32:], self._forks_before(log)
-        return count < self.fork_counts[key] or (
-            count == self.fork_counts[key] and key in self.closed
-        )
+        if key in self.closed:
+            return count <= self.fork_counts[key]
+        return count < self.fork_counts[key]
 
     def present_log(self, key: bytes) -> bytes:
         return self.log_after(key, self.fork_counts[key])

@@ -17,8 +17,12 @@ def start_from(club, index, saved, **options):
     """Restart a peer from a saved store, which looks intact. ``options`` are those of a start."""
     club.crash(index)
     peer, saved = club.peers[index], saved.copy()
+    store, kept = peer.store, {entry.id for entry in (*saved.entries, *saved.asides)}
+    known = {entry.id: entry for entry in (*store.lost_entries, *store.all_entries, *store.asides)}
+    store.lost_entries = [entry for entry in known.values() if entry.id not in kept]
+    store.dropped_seals += store.seals
     for field in fields(StoredState):
-        setattr(peer.store, field.name, getattr(saved, field.name))
+        setattr(store, field.name, getattr(saved, field.name))
     club._start(peer, club._contacts(index), **options)
 
 
