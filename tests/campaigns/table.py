@@ -42,7 +42,7 @@ IN_PROCESS = {
         {"usual": "simulated.schedules:play_schedules", "tiny": "simulated.schedules:play_tiny"},
     ),
     "witnesses": Campaign(
-        "witnesses lie, fail, change and lose their stores",
+        "witnesses lie, fail, change and lose their stores; members fork",
         {
             "usual": "simulated.witnesses:play_scenario",
             "members": "simulated.witnesses:play_changing_scenario",
@@ -50,6 +50,7 @@ IN_PROCESS = {
             "lost-quorums": "simulated.lost_quorums:play_seed",
             "skipped-seals": "simulated.skipped_seals:play_seed",
             "last-words": "simulated.last_words:play_with_last_words",
+            "forks": "simulated.forks:play_seed",
         },
     ),
     "ledger": Campaign(
@@ -75,6 +76,7 @@ IN_PROCESS = {
             "patient": "blackbox.run:play_patient_cases",
             "markets": "blackbox.round_markets:play_cases",
             "levels": "blackbox.run:play_governed_cases",
+            "forks": "blackbox.run:play_forking_cases",
         },
     ),
     "folders": Campaign(
@@ -84,6 +86,9 @@ IN_PROCESS = {
             "short": "folders.campaign:play_short_story",
             "files": "folders.campaign:play_story_of_files",
         },
+    ),
+    "copies": Campaign(
+        "a member signs from several copies of its files", {"usual": "blackbox.copies:play_seed"}
     ),
     "autopilot": Campaign(
         "volunteers come and go, for days", {"usual": "autopilot.campaign:play_story"}

@@ -26,6 +26,7 @@ from campaigns.blackbox.trader import FAR_FUTURE
 import gossipbook as gb
 from gossipbook.book.payload import Cancellation, Placement, Replacement, dated, to_instructions
 from gossipbook.genesis import ms_at
+from gossipbook.log.ids import key_of_log, located
 
 
 class Checker:
@@ -119,10 +120,13 @@ class Checker:
         require(not losses, "cursors and client ids survive listings", "; ".join(losses[:3]))
 
     def _check_forks(self) -> None:
-        for author in self.reference.forked:
-            require(self.reference.genesis.witnesses, "no accident forks a log", author.hex())
-            was_wiped = self._tap.wiped_s(author, after_s=0) < inf
-            require(was_wiped, "only a lost store forks a log", author.hex())
+        for key in map(key_of_log, self.reference.forked):
+            require(self.reference.genesis.witnesses, "no accident forks a log", key.hex())
+            was_wiped = self._tap.wiped_s(key, after_s=0) < inf
+            require(was_wiped, "only a lost store forks a log", key.hex())
+        for peer, key in product(self._peers, self._tap.owners):
+            is_right = peer.replica.is_closed(key) == (key in self.reference.ended)
+            require(is_right, "a member's key survives its fork", f"{key.hex()} at {peer!r}")
 
     # ---------------------------------------------------------------- orders
 
@@ -154,6 +158,7 @@ class Checker:
             require(self._may_have_lost_entry(earlier, signed_s), rule, detail)
         acting = [command for command in logged if command.command_id not in self.reference.repeats]
         require(len(acting) <= 1 or isinstance(intent.command, gb.CancelOrder), rule, detail)
+        require(len(logged) <= 1 or not self.reference.genesis.witnesses, rule, detail)
         self._counts["calls signed again"] += max(0, len(logged) - 1)
 
     def _check_receipts(self, intent: Intent, command: Logged) -> None:
@@ -215,7 +220,8 @@ class Checker:
         rule, receipt = "every acknowledged order is accounted for", attempt.receipt
         named = [command for command in logged if command.command_id == receipt.command_id]
         if not named:
-            is_excused = attempt.result is None and self._may_be_lost(intent.author, attempt)
+            is_excused = self._may_be_lost(intent.author, attempt) or self._is_void(attempt)
+            is_excused &= attempt.result is None
             require(is_excused, rule, f"{intent.command} got {receipt}, and is at {logged}")
             return
         (command,) = named
@@ -238,6 +244,21 @@ class Checker:
         holders = self._tap.holders(attempt.receipt.entry_id, before_s=inf, at_s=inf)
         was_wiped = self._tap.wiped_s(author, after_s=attempt.ended_s) < inf
         return was_wiped and not any(holders[peer.peer_id] for peer in self._peers)
+
+    def _is_void(self, attempt: Attempt) -> bool:
+        """Return whether a fork has voided a submitted entry, and its author was told. It need not
+        be if its store was overwritten since.
+        """
+        command_id = attempt.receipt.command_id
+        log, _ = located(command_id.author, command_id.seq)
+        was_wiped = self._tap.wiped_s(command_id.author, after_s=attempt.ended_s) < inf
+        is_told = command_id in self._history.voided or was_wiped
+        return is_told and (log in self.reference.forked or self._has_rival(command_id))
+
+    def _has_rival(self, command_id: gb.CommandId) -> bool:
+        """Return whether another entry has a command's number. A pruned one leaves no proof."""
+        commands = self.reference.commands[command_id.author]
+        return any(command.command_id.seq == command_id.seq for command in commands)
 
     def _must_know(self, command: Logged, time_s: float) -> bool:
         """Return whether a command's author must have it at ``time_s``, provided that the author

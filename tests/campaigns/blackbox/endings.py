@@ -54,7 +54,8 @@ class Endings:
             return False
         others = [other for other in self._peers if other.peer_id != peer.peer_id]
         heads = [other.replica.head(log.author) for other in others]
-        if any(other.replica.is_closed(peer.peer_id) or other.proofs() for other in others):
+        is_closed = any(other.replica.is_closed(peer.peer_id) for other in others)
+        if is_closed or any(head.forked_at is not None for head in heads):
             return False  # they may have dropped what they had confirmed
         stored_length = stored.get(log.author, 0)
         sent_length = max(stored_length, log.sealed_length, *(head.length for head in heads))

@@ -223,6 +223,8 @@ class History:
     """How many new orders were read while a replay was deferred."""
     outcomes: set[gb.OrderStatus] = field(default_factory=set)
     """Every final status that a peer has reported for one of its own closed orders."""
+    voided: set[gb.CommandId] = field(default_factory=set)
+    """The commands that their author has reported as void, or perhaps void."""
     prunings: list[str] = field(default_factory=list)
     """The errors that reported a cursor as too old."""
     running: dict[gb.PeerId, gb.Peer] = field(default_factory=dict)

@@ -193,6 +193,8 @@ class Recorder:
             other = self._history.running.get(event.peer_id)
             if other is not None and other.finality is not None:
                 self._seals_when_linked[event.peer_id] = other.finality.seal
+        elif isinstance(event, gb.CommandsVoided):
+            self._history.voided.update(event.command_ids)
         elif isinstance(event, gb.CaughtUp):
             self._check_caught_up(link_age_s=0)
             self._sample()

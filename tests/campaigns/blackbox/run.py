@@ -7,6 +7,7 @@ every kind of fault should occur in these schedules.
 
 import re
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -110,6 +111,9 @@ PATIENT_NETWORKS = (
     (5, 4, None),
     (4, 3, None),
 )
+
+FORKING_NETWORKS = ((3, 1, None), (4, 1, None), (4, 1, [0, 3]), (6, 4, None))
+"""They have a trader who is no witness, and another plain member to hold his last orders."""
 
 TCP_SHARE = 0.25
 TRADING_AFTER_STEPS_S = 3.0
@@ -291,11 +295,39 @@ def skewed_cases(draw) -> Case:
     errors_s = random.sample(WITNESS_ERRORS_S, schedule.witnesses)
     steps = [testing.Begin(testing.ClockOffset(*error)) for error in enumerate(errors_s)]
     steps.append(testing.RunFor(ACCEPTING_S * 1_000))
-    for step in schedule.steps:
-        is_end = isinstance(step, testing.End)
-        steps.append(testing.End(step.number + len(errors_s)) if is_end else step)
+    steps += _renumbered(schedule.steps, after=len(errors_s))
     steps += map(testing.End, range(len(errors_s)))
     return case._replace(schedule=replace(schedule, steps=tuple(steps)))
+
+
+@st.composite
+def forking_cases(draw) -> Case:
+    """Draw a case, often with funds, whose faults strike after a trader has forked by accident."""
+    case = draw(
+        cases(testing.FAULT_KINDS, networks=FORKING_NETWORKS)
+        | cases_with_funds(networks=FORKING_NETWORKS)
+    )
+    schedule = case.schedule
+    story = fork_story(author=schedule.witnesses, holder=schedule.peers - 1)
+    steps = *story, *_renumbered(schedule.steps, after=3)
+    return case._replace(schedule=replace(schedule, steps=steps))
+
+
+def fork_story(*, author: int, holder: int) -> tuple[Step, ...]:
+    """Return the steps in which a trader returns to an old copy of his store, and trades on while
+    the only holder of his last orders is cut off. They have three faults, and outlast his pauses.
+    """
+    begin, end, run_for = testing.Begin, testing.End, testing.RunFor
+    return (
+        *(run_for(2_000), begin(testing.Partition((author, holder))), run_for(3_700)),
+        *(begin(testing.Crash(author, "stale")), end(0), begin(testing.Partition((holder,)))),
+        *(end(1), run_for(6_000), end(2), run_for(3_000)),
+    )
+
+
+def _renumbered(steps: Iterable[Step], *, after: int) -> list[Step]:
+    """Return the steps as they are when this many faults have begun before them."""
+    return [testing.End(it.number + after) if isinstance(it, testing.End) else it for it in steps]
 
 
 def autopilot_cases() -> st.SearchStrategy[Case]:
@@ -438,6 +470,10 @@ def play_skewed_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[
 
 def play_patient_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
     return check_cases(patient_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+def play_forking_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(forking_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
 
 
 def play_autopilot_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
@@ -653,6 +689,8 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
             for command in commands
         ),
         "forks": len(reference.forked),
+        "survived forks": reference.markets.key_logs.fork_counts.total(),
+        "void commands": len(history.voided),
         "ended keys": len(reference.ended),
     }
 

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from math import inf
 
 import trio
+from campaigns.blackbox.history import require
 
 import gossipbook as gb
 from gossipbook.log.entry import Entry
@@ -59,6 +60,8 @@ class _TappedStore:
         if peer_id not in self._tap.owners:
             self._tap.owners.append(peer_id)
         async with self._store.open(genesis, peer_id) as opened:
+            damage = opened.stored.damage
+            require(not damage, "an intact store is not corrupt", "; ".join(damage))
             write = opened.write
 
             async def write_and_record(transaction) -> None:

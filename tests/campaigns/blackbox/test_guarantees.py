@@ -11,6 +11,7 @@ from campaigns.blackbox.run import (
     cases_with_funds,
     check_case,
     check_cases,
+    fork_story,
     idle_cases,
     patient_cases,
 )
@@ -28,6 +29,13 @@ FINER_TEA = Begin(MarketListing(gb.Market("TEA", "0.1", "0.1")))
 def test_guarantees_hold_in_a_few_schedules():
     counts = check_cases(cases(), draws=5, draw_seed=1)
     assert counts["trades"] and counts["retries"] and counts["cancel_orders"]
+
+
+@pytest.mark.long
+def test_guarantees_hold_for_a_trader_who_forks_by_accident():
+    case = case_of(*fork_story(author=1, holder=2), peers=3, witnesses=1)
+    runs = (check_case(case._replace(seed=seed)) for seed in range(8))  # he may happen to be idle
+    assert any(counts["survived forks"] for counts in runs)
 
 
 @pytest.mark.long

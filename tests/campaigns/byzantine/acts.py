@@ -20,6 +20,7 @@ from campaigns.byzantine.case import (
 )
 from campaigns.byzantine.cluster import MARKET
 from campaigns.byzantine.forms import Entry, Signer
+from campaigns.byzantine.next_logs import Refork
 from campaigns.byzantine.oracles import require
 
 import gossipbook as gb
@@ -456,7 +457,7 @@ LIES = get_args(Misstate.__annotations__["lie"])
 FALSE_OFFERS = get_args(Misoffer.__annotations__["how"])
 BRANCHES = get_args(Branch.__annotations__["sends"])
 ACTS = (Restart, Vanish, Relink, Lag, Twin, Equivocate, Burst, Crowd, Misstate)
-ACTS += (Branch, Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat)
+ACTS += (Branch, Usurp, Misgovern, StepClock, Mistime, Misoffer, Lure, Squat, Refork)
 
 
 def present_head(peer, key=None):

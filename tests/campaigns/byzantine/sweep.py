@@ -33,6 +33,7 @@ from campaigns.byzantine.fields import EXEMPT, FIELDS, root_of
 from campaigns.byzantine.limits import COUNTS, SIZES_BYTES
 from campaigns.byzantine.motions import MOTIONS
 from campaigns.byzantine.mutations import mutations_of
+from campaigns.byzantine.next_logs import CLOSING_FORK, FORK_LIES, Refork
 from campaigns.byzantine.scenario import play
 
 from gossipbook.log.seal import MAX_LOGS, MAX_PROOFS
@@ -266,6 +267,14 @@ def _branches():
         yield Case(0, World(is_open=is_open), acts=(Branch(sends=sends),))
 
 
+def _reforks():
+    for lie in FORK_LIES:
+        yield Case(0, acts=(Refork(lie=lie), Refork("restart", lie=lie)))
+    yield Case(0, World(store="lost"), acts=(Refork(times=CLOSING_FORK),))
+    yield Case(0, World(level=1, upgrades=True), acts=(Refork(),))
+    yield Case(0, World(incidents=("trader_forks",), rounds=1, changes=("promote", "list")))
+
+
 def _squats():
     yield Case(0, World(is_open=True), acts=(Squat(),))
     yield Case(0, World(has_nat=True, store="lost"), acts=(Squat(),))
@@ -281,6 +290,7 @@ def act_shards():
         "forked large bursts": _forked_bursts(size_bytes=SIZES_BYTES[-1] + 1),
         "twins": _twins(),
         "branches": _branches(),
+        "reforks": _reforks(),
         "misstatements": _misstatements(),
         "fresh links": _fresh_links(),
         "departures": _departures(),

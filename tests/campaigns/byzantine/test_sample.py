@@ -19,6 +19,7 @@ from campaigns.byzantine.campaign import parse_case
 from campaigns.byzantine.case import Case, Rule, World
 from campaigns.byzantine.drawing import SIGNS_OF_COPY, draw_case
 from campaigns.byzantine.incidents import INCIDENTS, INCIDENTS_OF_GUESTS, PAUSES
+from campaigns.byzantine.next_logs import Refork
 from campaigns.byzantine.scenario import play
 from campaigns.byzantine.sweep import staged
 from support.repetition import distinct, repeated
@@ -70,6 +71,16 @@ def test_guarantees_hold(name):
     outcome.check()
     assert outcome.is_complete
     assert set(outcome.changed) == set(outcome.case.rules)
+
+
+@pytest.mark.long
+def test_members_go_on_after_honest_and_dishonest_forks():
+    world = World(incidents=("trader_forks",), changes=("promote",))
+    outcome = play(Case(19, world, acts=(Refork(times=2, lie="stale_proof"),)))
+    outcome.check()
+    assert outcome.is_complete and outcome.tally["proposals with a false proof"]
+    assert outcome.tally["forks that a key has survived"] == 2
+    assert outcome.tally["forks of the trader"] == 1
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ FIELD_SHARDS = field_shards()
 ACT_SHARDS = act_shards()
 ACTS_IN_CI = "late activations, witness", "lures, member"
 ACTS_WITH_VOTES = "forked long bursts", "late activations", "levels", "misstatements", "twins"
+ACTS_WITH_VOTES += ("reforks",)
 
 
 def marks_of(shard):

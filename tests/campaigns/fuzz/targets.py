@@ -271,7 +271,9 @@ def row(data: bytes) -> None:
     draws = Draws(data)
     seq = draws.below(3) if draws.below(4) else draws.bits(64)
     prev = EntryId(draws.bits(256).to_bytes(32, "big")) if draws.below(2) else NO_ENTRY
-    packed = pack_dependencies([(PeerId(draws.take(32)), draws.below(3))] if draws.below(2) else [])
+    packed = b""
+    if draws.below(2):
+        packed = pack_dependencies([(PeerId(draws.take(32).ljust(32, b"\0")), draws.below(3))])
     hlc, kind, dependencies, payload_, signature = (
         _invalid_field(draws) if draws.below(8) == 1 else right
         for right in (draws.bits(63), 0, packed, draws.take(draws.below(100)), bytes(64))
