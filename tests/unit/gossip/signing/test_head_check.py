@@ -438,10 +438,12 @@ def test_linked_peer_in_its_grace_period_blames_no_address():
     assert club.peers[1].submit_obstacle.endswith("may yet report more. Wait a few seconds")
 
 
-def test_linked_peer_without_the_first_state_of_a_continuation_says_so():
-    club = Club(2, witnesses=1)
+@pytest.mark.parametrize("absent", [0, 1])
+def test_linked_peer_without_the_first_state_of_a_continuation_says_so(absent):
+    club = Club(2 + absent, witnesses=1)
     club.run_for(1)
-    club.leave(1)
+    for peer in club.peers[1:]:
+        club.leave(peer.index)
     club.peers[0].place(ORDER)
     club.leave(0)
     network = club.continue_network(0)
