@@ -92,6 +92,8 @@ async def test_orders_keep_their_ids_and_client_ids(open_shop, store, is_pruned)
         bob = await shop.bob()
         assert [order.order_id for order in bob.book("TEA").orders] == [o.order_id for o in before]
         assert all(len(log) == 32 for log in [*bob.replica.logs, *shop.ann.replica.logs])
+        if store == "kept":  # although its first log now skips the seqs of the further ones
+            assert not bob.running.finality.vote_record.has_store_failed
 
         again = await bob.submit(bid(2), client_id=2)
         assert again.order_id == before[0].order_id

@@ -9,6 +9,7 @@ from support.trio_peers import at_address, keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.finality.continuation import migration
 
 pytestmark = virtual_time
 
@@ -67,8 +68,15 @@ async def continue_without_an_order_of_bob(tmp_path: Path) -> tuple[gb.Genesis, 
 
 
 @pytest.mark.long
-async def test_member_signs_its_unsent_order_once_the_sole_witness_has_sent_the_state(tmp_path):
-    """No call prompts Bob's peer, and its roll call begins and ends within one step."""
+@pytest.mark.parametrize("moved_by", ["this release", "release 0.16"])
+async def test_member_signs_its_unsent_order_once_the_sole_witness_has_sent_the_state(
+    tmp_path, monkeypatch, moved_by
+):
+    """No call prompts Bob's peer. If its store has not recorded what it had signed, it counts as
+    lost, and its roll call begins and ends within one step.
+    """
+    if moved_by == "release 0.16":
+        monkeypatch.setattr(migration, "_signed_hlc", lambda *_: None)
     following, stores = await continue_without_an_order_of_bob(tmp_path)
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.001, 0.002)))
     async with (
