@@ -237,12 +237,29 @@ async def test_old_ids_of_a_first_log_that_must_skip_numbers_name_no_other_order
         async with shop.visit() as bob:
             assert bids_at(shop.ann) == [1, 2, 3, 4]
             assert any("lacks 3 entries" in message for message in caplog.messages)
-            with pytest.raises(gb.OrderVoided, match="with a new id"), trio.fail_after(10):
-                await bob.wait_until_final(receipts[0])
+            for receipt in receipts:
+                with pytest.raises(gb.OrderVoided, match="with a new id"), trio.fail_after(10):
+                    await bob.wait_until_final(receipt)
         for receipt, left in zip(receipts, ([2, 3, 4], [3, 4], [4]), strict=True):
             async with shop.visit() as bob:
                 await bob.submit(gb.CancelOrder(receipt.order_id))
                 assert bids_at(bob) == left
+
+
+async def test_order_of_another_store_at_the_old_id_of_an_unsent_one_becomes_final(tmp_path):
+    async with open_laptops(tmp_path) as laptops:
+        shop = Shop(laptops, has_first_log=True)
+        shop.ann = await laptops.start("ann", alone=True)
+        async with shop.visit(is_offline=True) as bob:
+            receipts = [await bob.submit(bid(price)) for price in (1, 2)]
+        async with shop.visit("laptop") as laptop:
+            await laptop.submit(bid(3))
+        await shop.continue_network(checkpoint_every=8)
+        async with shop.visit("laptop") as laptop:
+            receipt = await laptop.submit(bid(4))
+        bob = await shop.bob()
+        await shop.prune()
+        assert receipt.order_id == receipts[1].order_id and bob.is_final(receipt)
 
 
 @pytest.mark.parametrize("follows_first", [False, True])
