@@ -217,6 +217,27 @@ async def test_job_counts_once_and_the_id_of_its_repeat_reaches_the_original(ope
         assert bids_at(bob) == [1, 2]
 
 
+async def test_retry_gets_its_own_receipt_among_calls_with_one_client_id(open_shop):
+    expiring = gb.LimitOrder("TEA", "buy", price=3, quantity=1, expires=timedelta(days=1))
+    async with open_shop() as shop:
+        shop.laptops.copy("bob", "backup")
+        order_ids = {}
+        for order in expiring, bid(3), bid(4):
+            shop.laptops.copy("backup", "bob")
+            shop.laptops.reboot()
+            shop.laptops.network.partition([shop.ann])
+            bob = await shop.laptops.start("bob", key=shop.key, alone=True)
+            order_ids[order] = (await bob.submit(order, client_id=3)).order_id
+            await shop.laptops.stop("bob")
+            shop.laptops.network.heal()
+            async with shop.visit():
+                pass
+        await shop.continue_network()
+        bob = await shop.bob()
+        for order, order_id in order_ids.items():
+            assert (await bob.submit(order, client_id=3)).order_id == order_id
+
+
 async def test_order_numbers_go_on(open_shop):
     async with open_shop() as shop:
         await shop.continue_network()
