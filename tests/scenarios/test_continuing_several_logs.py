@@ -385,13 +385,15 @@ async def test_member_with_only_further_logs_can_be_retired(tmp_path, is_left_ou
     async with open_laptops(tmp_path, GENESIS.changed(members=[ann_id, bob_id])) as laptops:
         ann = await laptops.start("ann", key=keys["ann"], alone=True)
         bob = await laptops.start("bob", "ann", key=keys["bob"])
-        await bob.submit(bid(1))
+        await bob.submit(bid(1), client_id=1)
         await gb.wait_until_equal([ann, bob])
         await laptops.stop("ann", "bob")
         members = [ann_id] if is_left_out else [ann_id, bob_id]
         terms = GENESIS.changed(members=members, witnesses=[ann_id])
         laptops.genesis = gb.continue_network(tmp_path / "ann/db", tmp_path / "next", terms)
         ann = await laptops.start("ann", key=keys["ann"], alone=True)
+        inherited = ann.replica.checkpoints[0].inheritance.get(bob_id)
+        assert len(inherited.calls) == (0 if is_left_out else 1)
         if not is_left_out:
             await ann.approve(gb.Remove(bob_id))
             await trio.sleep(5)
