@@ -91,7 +91,7 @@ async def test_call_raises_with_witnesses_too(tmp_path):
 async def test_cancel_all_at_the_prompt_follows_the_same_rule(tmp_path):
     async with open_laptops(tmp_path, GENESIS) as laptops:
         ann, _ = await sign_ahead(laptops, lambda _: bid(2))
-        with pytest.raises(gb.ClockError, match=FUTURE_ORDER):
+        with pytest.raises(gb.ClockError, match=f"{FUTURE_ORDER}.* other orders are cancelled"):
             await Session(ann).answer("cancel all")
         assert bids_at(ann) == []
 
