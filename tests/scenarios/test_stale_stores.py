@@ -431,6 +431,7 @@ async def test_signing_alone_from_an_old_backup_waits_for_the_next_log(tmp_path:
         await peers.trade("alice", turns=3)
         await peers.converge()
         restore_backup(backup, await peers.close("alice"))
+        peers.store("alice").with_suffix(".watermark").unlink()  # which would refuse the start
         alice = await peers.open("alice", alone=True, write_s=1.0)
         with pytest.raises(gb.OwnHeadUnconfirmed, match="two copies"):
             await alice.submit(limit())
