@@ -68,7 +68,9 @@ def test_sweep_finds_and_replays_a_file_that_is_written_in_place(monkeypatch):
 
 @pytest.mark.parametrize(("kind", "fault"), [("pruned", "forks"), ("sole", "double votes")])
 def test_judge_finds_second_signature_if_the_holders_come_too_late(kind, fault):
+    """The watermark is lost too. With it, Ann would await the holders however late they come."""
     with (
+        patch("campaigns.stops.story.NEW_DISKS", [cases.Procedure.LOST_PART]),
         patch.object(cases.Case, "holders_delay_s", 60),
         pytest.raises(Violation, match=f"{fault} 1"),
     ):
