@@ -5,8 +5,8 @@ tell, since its backup may date from before the first start. So a key that is ge
 gets a second file, to which each network is added before the key signs anything there.
 
 A copy of that record would be just as out of date as a copy of the key. So the record begins with a
-fingerprint of itself and of the key file, which mv, chown and chmod preserve, and no
-copy or restore does. A key without a valid record may have run anywhere.
+fingerprint of itself and of the key file, which mv, chown and chmod preserve, and no copy or
+restore does. A key without a valid record may have run anywhere.
 """
 
 import os
@@ -25,9 +25,16 @@ def used_networks(key_file: Path) -> list[bytes] | None:
     """
     record = _record_of(key_file)
     with suppress(OSError, ValueError):
-        fingerprint, *networks = record.read_text("ascii").split()
+        fingerprint, networks = _read(record)
         if fingerprint == _fingerprint(key_file, record) and os.access(record.parent, os.W_OK):
-            return [*map(bytes.fromhex, networks)]
+            return networks
+    return None
+
+
+def listed_networks(key_file: Path) -> list[bytes] | None:
+    """Return the ids in a key's record, even if that may be out of date; None if it has none."""
+    with suppress(OSError, ValueError):
+        return _read(_record_of(key_file))[1]
     return None
 
 
@@ -47,6 +54,12 @@ def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:
 
 def _record_of(key_file: Path) -> Path:
     return Path(f"{key_file}.networks")
+
+
+def _read(record: Path) -> tuple[str, list[bytes]]:
+    """Return the fingerprint and the networks. Raises OSError and ValueError."""
+    fingerprint, *networks = record.read_text("ascii").split()
+    return fingerprint, [*map(bytes.fromhex, networks)]
 
 
 def _fingerprint(key_file: Path, record: Path) -> str:

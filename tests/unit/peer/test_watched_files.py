@@ -4,6 +4,7 @@ Ann is the sole witness. Cat leaves early, and so confirms an old store in good 
 holds Ann's order, which has the price 50.
 """
 
+import os
 import shutil
 import sqlite3
 import time
@@ -14,6 +15,7 @@ import pytest
 import trio
 from support.permissions import FILE_TICK_S, reset_permissions
 from support.protocol_driver import key
+from support.repetition import release_except
 from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
 
@@ -24,6 +26,7 @@ from gossipbook.replica.recovery_mark import WATERMARK_KEY
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import MAX_PEERS
 from gossipbook.util.birth_time import birth_ns
+from gossipbook.util.key_usage import record_networks
 
 pytestmark = pytest.mark.long
 
@@ -76,6 +79,13 @@ class Club(Shop):
                     await ann.place(order("sell", 10), retry=True)
                 assert [trade.price for trade in await ann.ledger("TEA")] == [50, 10]
 
+    async def check_latecomer(self):
+        """Ann signs nothing while only Cat runs, with an empty store."""
+        async with self.ann() as ann, self.open(CAT, ANN):
+            with trio.move_on_after(60):
+                await ann.submit(order("sell", 10), retry=True)
+                pytest.fail("she has signed")
+
 
 def order(side, price):
     return gb.LimitOrder("TEA", side, price=price, quantity=1)
@@ -103,6 +113,17 @@ def forget_watermark():
         connection.execute("DELETE FROM peers WHERE peer_id = ?", (WATERMARK_KEY,))
 
 
+def age_key():
+    """Make the key a week old. Its record is renewed, since that may depend on the key's ctime."""
+    os.utime(DISK / "ann.key", (time.time() - 7 * 86_400,) * 2)
+    record_networks(DISK / "ann.key", ())
+
+
+def move_to_another_disk():
+    DISK.rename("old")
+    shutil.copytree("old", DISK)
+
+
 ACCIDENTS = {
     "lost store": ("ann.db*", "nothing"),
     "lost store and watermark": ("ann.[dw]*", "nothing"),
@@ -121,7 +142,7 @@ def suffer(accident):
     restore(restored)
 
 
-@pytest.mark.parametrize("accident", ACCIDENTS)
+@pytest.mark.parametrize("accident", release_except(ACCIDENTS, "new disk with key and store"))
 @virtual_time
 async def test_sole_witness_of_a_closed_group_awaits_every_member(accident):
     club = Club()
@@ -130,8 +151,36 @@ async def test_sole_witness_of_a_closed_group_awaits_every_member(accident):
     await club.check_recovery()
 
 
-@pytest.mark.parametrize("accident", ["lost store", "old store"])
-@pytest.mark.parametrize("argument", [str, without_file])
+@pytest.mark.parametrize("backup", release_except(["ann.key", "ann.key*"], "ann.key"))
+@virtual_time
+async def test_member_that_has_never_run_does_not_confirm_a_lost_disk(backup):
+    club = Club()
+    await club.trade()
+    delete("*")
+    restore(backup)
+    await club.check_latecomer()
+
+
+@pytest.mark.parametrize("argument", release_except([gb.Keypair.load, str], gb.Keypair.load))
+@virtual_time
+async def test_old_original_of_a_key_that_has_run_elsewhere_does_not_pass_for_new(argument):
+    club = Club(argument=argument)
+    age_key()
+    DISK.rename("laptop")
+    DISK.mkdir()
+    shutil.copy("laptop/ann.key", DISK)
+    async with club.ann(alone=True):
+        pass
+    await club.trade()
+    DISK.rename("server")
+    Path("laptop").rename(DISK)
+    async with club.ann() as ann:
+        assert ann.running.is_store_lost
+    await club.check_recovery()
+
+
+@pytest.mark.parametrize("accident", release_except(["lost store", "old store"], "old store"))
+@pytest.mark.parametrize("argument", release_except([str, without_file], without_file))
 @virtual_time
 async def test_sole_witness_of_an_open_network_awaits_what_its_watermark_records(
     accident, argument
@@ -173,8 +222,7 @@ async def test_cancelled_start_does_not_vouch_for_a_copy():
 async def test_moved_store_is_told_to_start_alone_and_that_lasts(caplog):
     club = Club()
     await club.trade()
-    DISK.rename("old")
-    shutil.copytree("old", DISK)
+    move_to_another_disk()
     async with club.ann() as ann:
         assert "start once with --alone" in caplog.text and not ann.can_submit
     async with club.ann(alone=True) as ann:
@@ -256,11 +304,58 @@ async def test_new_key_signs_at_once_in_each_of_its_networks(argument, caplog):
     assert trio.current_time() < 1 and not caplog.text
 
 
-@pytest.mark.parametrize(("is_open", "wait_s"), [(False, 20), (True, 44)])
+@pytest.mark.parametrize("has_all_members", release_except([True, False], False))
 @virtual_time
-async def test_copied_key_begins_after_a_wait_although_a_member_never_comes(is_open, wait_s):
+async def test_key_without_a_record_begins_with_all_members_or_alone(has_all_members, caplog):
+    club = Club()
+    delete("*.networks")
+    async with club.ann() as ann, club.member(BOB):
+        await trio.sleep(25)
+        assert not ann.can_submit and "never run, start once with --alone" in caplog.text
+    if has_all_members:
+        async with club.ann() as ann, club.member(CAT):
+            with trio.fail_after(25):
+                await ann.place(ORDER)
+    else:
+        async with club.ann(alone=True) as ann:
+            await ann.place(ORDER)
+    async with club.ann() as ann, club.member(BOB):
+        assert await seconds_to_submit(ann) < 5
+
+
+@virtual_time
+async def test_witness_that_has_got_its_seals_back_is_not_advised_to_start_alone(caplog):
+    club = Club()
+    await club.trade()
+    suffer("new disk with the key")
+    async with club.ann(), club.member(CAT):
+        await trio.sleep(25)
+    assert "until it has heard from" in caplog.text and "has never run" not in caplog.text
+
+
+@pytest.mark.parametrize(("argument", "is_lost"), [(str, True), (gb.Keypair.load, False)])
+@virtual_time
+async def test_old_key_of_an_open_network_counts_as_new_unless_its_path_is_given(argument, is_lost):
+    club = Club(is_open=True, argument=argument)
+    age_key()
+    async with club.ann() as ann:
+        assert ann.running.is_store_lost == is_lost
+
+
+@pytest.mark.parametrize(
+    ("change", "is_open", "wait_s"),
+    [
+        (move_to_another_disk, False, 20),
+        (age_key, False, 20),
+        pytest.param(move_to_another_disk, True, 44, marks=pytest.mark.release),
+    ],
+)
+@virtual_time
+async def test_doubtful_key_begins_after_a_wait_although_a_member_never_comes(
+    change, is_open, wait_s
+):
     club = Club(is_open=is_open)
-    rewrite_key()
+    change()
     config = gb.GossipConfig(rejoin_times_out=False)
     async with club.ann(config=config):  # a first attempt finds nobody
         await trio.sleep(10)
