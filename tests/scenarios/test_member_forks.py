@@ -443,6 +443,24 @@ async def test_plain_restore_leaves_pruned_orders_unknown_and_forks_nothing(tmp_
         assert (await bob.place(bid(5))).receipt.order_id.seq == 4 and not bob.proofs()
 
 
+async def test_lost_store_has_no_doubt_about_the_last_entry_that_it_fetches(tmp_path):
+    """That entry proves Ann's claim, and arrives before the checkpoint that covers it."""
+    async with open_members(tmp_path) as members:
+        ann, bob = members.peers["ann"], members.peers["bob"]
+        await fill_history(ann)
+        last = (await bob.place(bid(2))).receipt
+        await members.stop("bob")
+        while not ann.replica.checkpoints[-1].covers(bob.peer_id, last.command_id.seq):
+            await ann.place(gb.MarketOrder("TEA", "buy", quantity=1))
+        members.lose_store("bob")
+        bob = await members.start("bob", "ann")
+        await bob.place(bid(3), retry=True)
+        assert not members.seen("bob", gb.CommandsVoided)
+        await fill_history(ann)
+        await members.settle()
+        assert await outcome(bob, last) == "final"
+
+
 # ---------------------------------------------------------------- carried entries
 
 
