@@ -127,8 +127,8 @@ class OrderVoided(GossipbookError):
     cancel or replacement leaves its order open. A continuation also ends all further logs, whose
     unsent orders are signed again with new ids.
 
-    ``submit`` raises this for a ``ReplaceOrder`` of any order from before a fork, and refuses the
-    whole call. That order may still rest: cancel it.
+    ``submit`` raises this for a ``ReplaceOrder`` of any order from before a fork, or of one that
+    is perhaps void, and refuses the whole call. That order may still rest: cancel it.
     """
 
 

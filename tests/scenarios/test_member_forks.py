@@ -443,6 +443,30 @@ async def test_plain_restore_leaves_pruned_orders_unknown_and_forks_nothing(tmp_
         assert (await bob.place(bid(5))).receipt.order_id.seq == 4 and not bob.proofs()
 
 
+async def test_order_with_an_unknown_outcome_cannot_be_replaced(tmp_path):
+    """Its id names the copy's offer, which the replacement would sell for 5."""
+    async with open_members(tmp_path) as members:
+        await members.stop("bob")
+        members.copy("bob", "spare")
+        unsent = await (await members.start_cut_off()).submit(bid(2))
+        await members.stop("bob")
+        members.network.heal()
+        spare = await members.start("spare", "ann")
+        for order in ask(90, quantity=100), bid(3):
+            await spare.place(order)
+        await members.stop("spare")
+        await fill_history(members.peers["ann"])
+        await members.start("bob", "ann")
+        await members.settle()
+        assert members.reported(is_certain=False) == [unsent.command_id]
+        bob = await members.restart("bob", "ann")
+        with pytest.raises(gb.OrderVoided, match="cannot be replaced"):
+            await bob.submit(gb.ReplaceOrder(unsent.order_id, price=5), retry=True)
+        await bob.submit(gb.ReplaceOrder(members.first.order_id, price=4))
+        await members.settle()
+        assert final_bids(bob) == [3, 4]
+
+
 async def test_lost_store_has_no_doubt_about_the_last_entry_that_it_fetches(tmp_path):
     """That entry proves Ann's claim, and arrives before the checkpoint that covers it."""
     async with open_members(tmp_path) as members:
