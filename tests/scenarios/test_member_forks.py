@@ -620,3 +620,50 @@ async def test_unsent_entries_of_an_ended_log_are_reported_and_not_signed_again(
         assert members.reported("laptop", is_certain=False) == [unsent[0].command_id]
         assert members.reported("laptop") == [unsent[1].command_id]
         assert (await laptop.place(bid(4))).receipt.order_id.seq == SECOND_LOG
+
+
+@pytest.mark.parametrize("is_pruned", [False, True], ids=["first state", "later checkpoint"])
+async def test_order_that_a_continuation_has_displaced_is_reported_and_amends_nothing(
+    tmp_path, is_pruned
+):
+    """Nobody has seen both branches. Signed again, the replacement would reach the copy's bid."""
+    async with open_members(tmp_path) as members:
+        await members.order_from_copy(2)
+        bob = await members.start_cut_off()
+        displaced = await bob.submit(bid(3), client_id=7)
+        replacement = await bob.submit(gb.ReplaceOrder(displaced.order_id, price=50))
+        await members.stop("bob")
+        members.network.heal()
+        await continue_at_ann(members)
+        if is_pruned:
+            await fill_history(members.peers["ann"])
+        bob = await members.start("bob", "ann")
+        await members.settle()
+        assert final_bids(bob) == [1, 2]
+        assert members.reported(is_certain=False) == [displaced.command_id]
+        assert members.reported() == [replacement.command_id]
+        bob = await members.restart("bob", "ann")
+        assert await outcome(bob, displaced) == gb.HistoryForgotten
+        assert await outcome(bob, replacement) == gb.OrderVoided
+        assert (await bob.place(bid(3), client_id=7)).receipt.order_id.seq == SECOND_LOG
+
+
+async def test_included_order_is_final_at_a_store_that_fetches_the_first_state(tmp_path):
+    async with open_members(tmp_path, "cat") as members:
+        await members.stop("ann")
+        bob = members.peers["bob"]
+        included = await bob.submit(bid(2))
+        await members.settle()
+        members.network.partition(["bob"])
+        await bob.submit(gb.ReplaceOrder(included.order_id, price=3))
+        await members.stop("bob", "cat")
+        members.network.heal()
+        terms = members.genesis.changed(witnesses=[members.keys["cat"].peer_id])
+        members.genesis = gb.continue_network(
+            tmp_path / "cat/db", tmp_path / "next.network", terms, accept_loss=True
+        )
+        await members.start("cat", alone=True)
+        bob = await members.start("bob", "cat")
+        await members.settle()
+        assert final_bids(bob) == [1, 3] and bob.is_final(included)
+        assert not members.seen("bob", gb.CommandsVoided)

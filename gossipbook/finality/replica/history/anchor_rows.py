@@ -3,8 +3,8 @@
 A row without a reference has a payload in the place of its symbol::
 
     [symbol, reference]      an anchor of that market's ledger
-    [base64(payload), b""]   the roster, the closed orders' expiries, unsent orders' positions,
-                             or the lost entries
+    [base64(payload), b""]   the roster, the closed orders' expiries, unsent orders' positions
+                             or old ids, or the lost entries
 
 A payload of an unknown kind is read as an empty roster.
 """
