@@ -22,12 +22,14 @@ from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.finality.replica.roster import Roster
 from gossipbook.genesis import Genesis
 from gossipbook.identity import Keypair, PeerId, short
+from gossipbook.peer.final import watermark
+from gossipbook.peer.watched_files import WatchedFiles
 from gossipbook.replica.recovery_mark import LAST_WORD_SIGNED, LAST_WORD_SIGNED_VOTES_LOST
 from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.files import absolute, lock, unlock
+from gossipbook.storage.sqlite.files import absolute
 from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import remove_drafts, sync_descriptor, writing
@@ -204,13 +206,13 @@ def _opened(
     path = absolute(Path(store))
     if not path.is_file():
         raise StoreError(f"there is no store at {os.fspath(store)}")
-    lock_file = lock(path)  # reading the file beside a peer in this process would drop its locks
+    files = WatchedFiles.of_store(Path(store))
     try:
-        genesis, peer_id = owner_of(path)
-    finally:
-        unlock(lock_file)
-    try:
-        with closing(LogFile(path, genesis, peer_id, progress=progress)) as file:
+        with ExitStack() as stack:
+            stack.enter_context(watermark.changing(files))
+            with files.locked():  # reading beside a peer in this process would drop its locks
+                genesis, peer_id = owner_of(path)
+            file = stack.enter_context(closing(LogFile(path, genesis, peer_id, progress=progress)))
             # Repairing here would let a second attempt run on what is left of the store.
             if damage := file.read(packs=True).damage:
                 raise UsageError(
