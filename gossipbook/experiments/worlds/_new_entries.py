@@ -5,10 +5,11 @@ and an entry that waits behind a gap in its log is verified again whenever it ar
 """
 
 from collections import Counter
-from itertools import groupby
+from collections.abc import Iterable
 from typing import Any
 
 from gossipbook.experiments.worlds._waits import after_each_call
+from gossipbook.gossip.fetching import Span
 from gossipbook.log.entry import Entry, encode_run
 
 
@@ -22,12 +23,12 @@ class NewEntries:
         self._order_counts: Counter[bytes] = Counter()  # by entry
         after_each_call(cluster._driver, "_verify", self._on_verify)
 
-    def _on_verify(self, _result: None, peer: Any, verify: Any) -> None:
+    def _on_verify(self, _: None, peer: Any, verify: Any) -> None:
         if unread := self._receipts[self._read_count :]:
             self._order_counts.update(receipt.entry_id for receipt in unread)
             self._read_count += len(unread)
-        for _, run in groupby(verify.entries, lambda entry: entry.author):
-            self._count(list(run), peer.replica)
+        for run in _runs_in(verify.entries, peer.running._push._checking[verify.token].spans):
+            self._count(run, peer.replica)
 
     def _count(self, run: list[Entry], replica: Any) -> None:
         new, log = run, replica.logs.get(run[0].author)
@@ -40,3 +41,16 @@ class NewEntries:
         self.repeat_count += len(run) - len(new)
         if not new:
             self.repeat_bytes += len(encode_run(run))
+
+
+def _runs_in(entries: Iterable[Entry], spans: Iterable[Span]) -> list[list[Entry]]:
+    """Split a batch as its message was split. That may have several runs of one log, such as the
+    branches of a fork, and each takes the bytes of a header.
+    """
+    starts = {(span.author, span.first) for span in spans}
+    runs: list[list[Entry]] = []
+    for entry in entries:
+        if not runs or entry.author != runs[-1][0].author or (entry.author, entry.seq) in starts:
+            runs.append([])
+        runs[-1].append(entry)
+    return runs
