@@ -36,6 +36,8 @@ class DeadBranch(Club):
         self.lie(LIAR, Compare, lambda message, _: message._replace(frontier_root=bytes(32)))
         self.lie(LIAR, AllHeads, lambda _, to: AllHeads(self.claim) if to == NEWCOMER else None)
         self.lie(NEWCOMER, GetEntries, self._answer)
+        # The newcomer returns the void entry. An honest author would then end its own log.
+        self.lie(NEWCOMER, News, lambda news, to: None if to == LIAR and news.runs else news)
         self.restart(NEWCOMER)
 
     def _answer(self, request, recipient):

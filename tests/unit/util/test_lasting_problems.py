@@ -122,13 +122,18 @@ async def test_ban_of_the_last_link_lasts_until_there_is_another(caplog):
 @pytest.mark.long
 @virtual_time
 async def test_key_that_needs_a_restart_is_logged_although_a_loop_hides_the_error(caplog):
-    network = gb.MemoryNetwork()
-    async with linked_peers(1, network=network), at_address(network, 2, "first", "0") as first:
+    """Only with witnesses does a second process bar the first."""
+    network, members = gb.MemoryNetwork(), [keypair(1).peer_id, keypair(2).peer_id]
+    genesis = gb.Genesis("club", GENESIS.markets, members, witnesses=members[:1])
+    async with (
+        linked_peers(1, network=network, genesis=genesis),
+        at_address(network, 2, "first", "0", genesis=genesis) as first,
+    ):
         await first.submit(limit())
         await trio.sleep(1)
         network.partition(["first"])
         await trio.sleep(30)
-        async with at_address(network, 2, "second", "0", rejoin=True) as second:
+        async with at_address(network, 2, "second", "0", genesis=genesis, rejoin=True) as second:
             await second.submit(limit(), client_id=1, retry=True)
         network.heal()
         for _ in range(3):
