@@ -40,6 +40,7 @@ FIXED = {
     "copies --variant=usual": 8,
     "folders --variant=usual": 12,
     "folders --variant=short": 8,
+    "folders --variant=files": 4,
     "autopilot --variant=usual": 6,
     "open --variant=usual": 10,
     "open --variant=tiny": 3,

@@ -212,9 +212,9 @@ class Operator(Process):
             missing = [place for place in closed if archive.order(own_order(*place)) is None]
             if archive.loaded.damage or archive.genesis != OLD or missing:
                 yield f"{path.name} lacks {missing}, or is corrupt: {archive.loaded.damage}"
+        names = "peer.db", "peer.db.ledger", "peer.watermark", "next.network"
         for path in files:
-            known = path in archives or path.name in ("peer.db", "peer.db.ledger", "next.network")
-            if not known and path.suffix != ".lock":
+            if path not in archives and path.name not in names and path.suffix != ".lock":
                 yield f"{path.name} is left over"
 
 

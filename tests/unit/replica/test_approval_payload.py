@@ -79,8 +79,8 @@ def test_payload_beyond_the_size_of_an_entry_is_ignored(excess):
 
 
 def test_approvals_are_filtered_by_kind_author_and_level():
-    def entry(author, *fields, kind=KIND_APPROVAL):
-        return Mock(author=author, kind=kind, payload=encode(fields))
+    def entry(key, *fields, kind=KIND_APPROVAL):
+        return Mock(key=key, kind=kind, payload=encode(fields))
 
     entries = [
         entry(ANN, 4, TEA.fields(), 0),

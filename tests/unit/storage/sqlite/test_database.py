@@ -137,7 +137,7 @@ def test_rows_match_documented_format(path: Path, full: Contents) -> None:
             (CONSENSUS_WRITE.asides[0].id, 1)
         ]
     header = path.read_bytes()[:100]
-    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 9])
+    assert header[68:72] == b"gbs1" and header[60:64] == bytes([0, 0, 0, 10])
 
 
 def test_loading_intact_file_changes_nothing(path: Path, full: Contents) -> None:
@@ -266,13 +266,13 @@ def of_version(version: int, path: Path) -> None:
     overwrite(path, 60, version.to_bytes(4))
 
 
-OTHER_VERSION = r"another version of gossipbook .*this one supports 4 to 9"
+OTHER_VERSION = r"another version of gossipbook .*this one supports 4 to 10"
 OTHER_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
     "text": (lambda path: path.write_bytes(b"My diary, " * 1_000), "is not a gossipbook store"),
     "a database": (partial(database, "DELETE"), "database of another program"),
     "a database with a log": (partial(database, "WAL"), "database of another program"),
     "version 3": (partial(of_version, 3), OTHER_VERSION),
-    "version 10": (partial(of_version, 10), OTHER_VERSION),
+    "version 11": (partial(of_version, 11), OTHER_VERSION),
     "version 2^32 - 1": (partial(of_version, (1 << 32) - 1), OTHER_VERSION),
     # This may be a truncated store, whose sequence numbers must not be reused.
     "nothing": (partial(os.truncate, length=0), "is empty"),
