@@ -9,7 +9,7 @@ write to the store. ``Counts`` accumulates statistics over many trials.
 import json
 import shutil
 from collections import Counter
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -20,6 +20,9 @@ from campaigns.crash.fork_server import ExitStatus, ForkServer
 from campaigns.crash.journal import Journal, Observations
 from campaigns.crash.power_loss import Disk, Record, read_trace
 from campaigns.crash.tasks import FINISHED, VIOLATED, Result, Task
+
+from gossipbook.peer.final import watermark
+from gossipbook.peer.watched_files import WatchedFiles
 
 KILLED = -9
 
@@ -95,7 +98,7 @@ class Trial:
         self.checkpoint_every = checkpoint_every
         self._process_count = 0
         if template is not None:
-            shutil.copytree(template, folder)
+            _copy_as_original(template, folder)
             self._process_count = int((folder / "process-count").read_text())
         self._disk_folder = folder / "disk"
         self._disk_folder.mkdir(parents=True, exist_ok=True)
@@ -243,3 +246,17 @@ def _run_and_kill(trial: Trial) -> None:
     else:
         action = random.choice(["kill-before", "kill-inside", "kill-after"])
         trial.start("trade", Fault(action, at))
+
+
+def _copy_as_original(template: Path, folder: Path) -> None:
+    """Copy a template, with watermarks that vouch for the new files. A trial stands for the next
+    run on the same disks, whereas copied stores would all begin with a recovery.
+    """
+    shutil.copytree(template, folder)
+    for store in template.rglob("*.db"):
+        original = WatchedFiles.of_store(store)
+        copy = WatchedFiles.of_store(folder / store.relative_to(template))
+        if (found := watermark.Watermark.read(original)).matches(original):
+            store_times = found.store_times and watermark._times_of(copy.store)
+            key_times = watermark._origin_of(copy)
+            replace(found, key_times=key_times, store_times=store_times).write(copy)
