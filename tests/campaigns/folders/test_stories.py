@@ -71,6 +71,10 @@ REGRESSIONS = [
         "1 guests, seed 1: copy bob, start_copy bob, replace, stop bob, lose_folder bob, "
         "start_copy bob"
     ),
+    (
+        "1 guests, seed 1001: by_path, crash ann, lose_folder bob, copy ann, old_store ann, "
+        "start bob, chown ann"
+    ),
 ]
 
 
