@@ -125,6 +125,30 @@ async def test_old_copy_that_follows_again_changes_no_final_trade(restored, ann_
     await club.check_recovery()
 
 
+async def test_copies_of_all_witnesses_finalize_nothing_until_they_start_alone():
+    club = Club()
+    ids = [key.peer_id for key in club.keys.values()]
+    club.genesis = gb.Genesis("club", [gb.Market("DEMO")], ids, witnesses=ids, quorum="majority")
+
+    async def is_order_final(**options):
+        async with (
+            club.open("ann", **options) as ann,
+            club.open("bob", "ann", **options),
+            club.open("cat", "ann", **options),
+        ):
+            receipt = await ann.submit(order("buy", 10), retry=True)
+            await trio.sleep(LONG_S)
+            return ann.is_final(receipt)
+
+    assert await is_order_final()
+    for name in club.keys:
+        copy_files(name, "moved", "*")
+        copy_files("moved", name, "*")
+    await club.continue_from("bob")
+    assert not await is_order_final()
+    assert await is_order_final(alone=True)
+
+
 async def test_last_word_does_not_vouch_for_a_copy():
     club = Club()
     await club.begin()
