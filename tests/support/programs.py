@@ -13,10 +13,12 @@ def run_python(
 ) -> subprocess.CompletedProcess[str]:
     """Run Python with these arguments, and return the completed process with its output."""
     paths = {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "tests")])}
+    # Outside the checkout, pytest would spend most of a second on loading this unused plugin.
+    options = {"PYTEST_ADDOPTS": "-p no:schemathesis"}
     return subprocess.run(
         [sys.executable, *arguments],
         cwd=cwd,
-        env={**os.environ, **paths, **environment},
+        env={**os.environ, **paths, **options, **environment},
         capture_output=True,
         text=True,
         timeout=300,
