@@ -17,7 +17,6 @@ IN_CI = [
     "faults",
     "finality",
     "fork",
-    "network",
     "relay",
     "topologies",
 ]

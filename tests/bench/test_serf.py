@@ -38,6 +38,7 @@ def programs(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_both_systems_deliver_every_event_and_are_metered():
     measures = measure()
     for prefix in "", "serf_":

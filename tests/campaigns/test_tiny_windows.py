@@ -29,7 +29,7 @@ def test_every_tiny_campaign_has_a_short_run():
 @pytest.mark.long
 # Ctrl-C in the campaign of stops leaves it to the end of the process to close a file.
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
-@pytest.mark.parametrize("name", release_except(SHORT_RUNS, "schedules", "black-box", "crash"))
+@pytest.mark.parametrize("name", release_except(SHORT_RUNS, "schedules", "crash"))
 def test_tiny_campaign_packs(name):
     if name.startswith("crash") and (reason := unsupported_reason()):
         pytest.skip(reason)

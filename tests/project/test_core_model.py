@@ -14,6 +14,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from nacl.exceptions import BadSignatureError
+from support.repetition import example_counts
 
 import gossipbook as gb
 
@@ -45,7 +46,8 @@ episodes = st.lists(st.tuples(st.none() | indexes, steps), min_size=1, max_size=
 
 
 @pytest.mark.long
-@settings(max_examples=40, phases=[Phase.generate])  # shrinking would take minutes
+@example_counts(in_ci=10, in_soaks=40)
+@settings(phases=[Phase.generate])  # shrinking would take minutes
 @given(episodes)
 def test_model_and_simulator_have_the_same_trades_and_books(episodes: list[Any]) -> None:
     twins = Twins()

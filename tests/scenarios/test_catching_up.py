@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 import trio
-from support.repetition import repeated
+from support.repetition import release_except, repeated
 from support.scenario import cluster_of, events_of, limit, trade
 from support.virtual_time import virtual_time
 
@@ -72,6 +72,7 @@ def test_lone_peer_is_caught_up_at_once_and_partitioned_peer_falls_behind() -> N
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_peer_reports_falling_behind_while_it_fetches_a_backlog() -> None:
     """The link carries 20 kB a second, and the other side has written 200 kB."""
     slow = gb.sim.Link(latency=(0.01, 0.02), bandwidth=20_000)
@@ -95,7 +96,9 @@ def test_peer_reports_falling_behind_while_it_fetches_a_backlog() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("adversary", [Claimer, Withholder, FarFuture])
+@pytest.mark.parametrize(
+    "adversary", release_except([Claimer, Withholder, FarFuture], Withholder, FarFuture)
+)
 def test_byzantine_peer_cannot_prevent_catching_up(adversary: type) -> None:
     cluster = cluster_of(4, seed=2)
     trade(cluster, 60, at=[0, 1, 2])

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 from oracles.judge import judge, watch
+from support.repetition import soak_except
 from support.scenario import events_of, limit
 from support.tiny_windows import tiny_windows
 
@@ -108,7 +109,9 @@ def is_found_by_comparing_roots(events) -> bool:
 
 
 @pytest.mark.parametrize("corrupt", [shrink_order, postpone_expiry, add_live_lot, add_cash])
-@pytest.mark.parametrize("kind", ["young", "packed", "witnesses"])
+@pytest.mark.parametrize(
+    "kind", soak_except(["young", "packed", "witnesses"], "packed", "witnesses")
+)
 def test_corruption_is_found_by_comparing_roots_and_repaired(kind, corrupt):
     with ExitStack() as stack:
         if kind == "packed":

@@ -2,7 +2,7 @@
 
 import pytest
 from oracles.judge import judge
-from support.repetition import distinct, repeated
+from support.repetition import distinct, repeated, soak_except
 from support.scenario import cluster_of, events_of, limit, trade
 
 import gossipbook as gb
@@ -22,7 +22,7 @@ def assert_correct_peers_have_proofs(cluster: gb.sim.Cluster, *equivocators: int
 
 @pytest.mark.long
 @pytest.mark.parametrize("first", distinct([0, 1], in_ci=1))
-@pytest.mark.parametrize("lengths", [(1, 1), (1, 3), (3, 1), (2, 2)])
+@pytest.mark.parametrize("lengths", soak_except([(1, 1), (1, 3), (3, 1), (2, 2)], (1, 1), (1, 3)))
 def test_peers_get_the_fork_proof_and_converge_whichever_branch_arrives_first(
     first: int, lengths: tuple[int, int]
 ) -> None:

@@ -166,7 +166,7 @@ async def test_key_never_forks_while_processes_sharing_it_start_and_stop(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(24), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(24), in_ci=1))
 async def test_key_never_forks_however_many_processes_start_together(
     tmp_path: Path, seed: int
 ) -> None:

@@ -8,6 +8,7 @@ from datetime import timedelta
 
 import pytest
 import trio
+from support.repetition import soak_except
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
@@ -85,7 +86,10 @@ async def founded(*arguments, **options):
 # ==================================================================== late orders
 
 
-@pytest.mark.parametrize("witnesses", [("ann",), ("ann", "bob", "cat")])
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "witnesses", soak_except([("ann",), ("ann", "bob", "cat")], ("ann", "bob", "cat"))
+)
 async def test_commands_count_by_their_own_time_however_late_they_are_sealed(witnesses):
     club = await founded(witnesses)
     async with club.meeting("ann", "bob", "cat", at=1) as (_, bob, _):
@@ -273,7 +277,8 @@ async def lose_store_after_ordering_at_cat(club):
     club.stores["bob"] = gb.MemoryStore()
 
 
-@pytest.mark.parametrize("witnesses", [("ann",), ("ann", "cat", "dan")])
+@pytest.mark.long
+@pytest.mark.parametrize("witnesses", soak_except([("ann",), ("ann", "cat", "dan")], ("ann",)))
 @pytest.mark.parametrize("recovers_at", [5, 11], ids=["before the close", "after it"])
 async def test_recovered_store_signs_no_marker_over_an_order_that_the_witness_lacks(
     witnesses, recovers_at

@@ -11,6 +11,7 @@ from datetime import timedelta
 import pytest
 import trio
 import trio.testing
+from support.repetition import repeated
 from support.trio_peers import keypair, linked_peers
 from support.virtual_time import real_time
 
@@ -63,7 +64,7 @@ async def expecting(peers, event_count):
             yield
 
 
-@pytest.mark.parametrize(("market_count", "list_count"), [(40, 10), (20, 400)])
+@pytest.mark.parametrize(("market_count", "list_count"), repeated([(40, 10), (20, 400)], in_ci=1))
 @real_time
 async def test_reader_keeps_up_with_lists_in_a_row(market_count, list_count):
     genesis = genesis_of(market_count)

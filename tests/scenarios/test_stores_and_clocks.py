@@ -67,9 +67,7 @@ LOSSY = gb.sim.Link(latency=(0.05, 0.15), loss=0.3)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("peers", "link"), [(2, LOSSY), pytest.param(3, LOSSY, marks=pytest.mark.soak), (2, WAN)]
-)
+@pytest.mark.parametrize(("peers", "link"), repeated([(2, LOSSY), (3, LOSSY), (2, WAN)], in_ci=1))
 @pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_lost_store_never_forks_the_log(peers: int, link: gb.sim.Link, seed: int) -> None:
     cluster = cluster_of(peers, seed=seed, link=link, settled_s=1)

@@ -11,6 +11,7 @@ from campaigns.simulated.repeats import History, draw_market
 from compatibility.vectors.files import market_state
 from reference.authors import START_MS, TestAuthor
 from second_peer.process import NodePeer, open_node_peer
+from support.repetition import repeated
 
 import gossipbook as gb
 
@@ -73,7 +74,7 @@ def test_peers_agree_on_a_live_key_with_several_logs_and_a_repeat(tmp_path: Path
     run(gb.Genesis("second", [gb.Market("A", "1", "1")], start=START_MS), tmp_path, story)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", repeated(range(2), in_ci=1))
 def test_peers_agree_on_a_generated_history_of_several_logs(seed: int, tmp_path: Path) -> None:
     random = Random(seed)
     genesis = gb.Genesis("second", [draw_market(random, "A"), gb.Market("B")], start=START_MS)

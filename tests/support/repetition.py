@@ -4,10 +4,13 @@ Parameters that only repeat a test, such as further seeds or sizes, end in ``mak
 Those that each test a behaviour of their own end in ``make test-release``.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import wraps
+from inspect import Parameter, Signature, signature
 from typing import Any
 
 import pytest
+from hypothesis import settings
 
 
 def repeated(draws: Sequence[Any], *, first: int = 1, in_ci: int | None = None) -> list[Any]:
@@ -32,6 +35,32 @@ def soak_except(values: Collection[Any], *in_ci: Any) -> list[Any]:
 def release_except(values: Collection[Any], *in_ci: Any) -> list[Any]:
     """Like ``soak_except``, but the release check runs the others."""
     return _marked_except(values, in_ci, pytest.mark.release)
+
+
+def example_counts(
+    *, in_ci: int, in_soaks: int
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Decorate a Hypothesis test, above ``given``. It runs as a long test with ``in_ci`` examples,
+    and in ``make soak-tests`` with ``in_soaks``.
+    """
+
+    def decorate(test: Any) -> Callable[..., None]:
+        usual = test._hypothesis_internal_use_settings
+
+        # With the attributes of the test, plugins would take this wrapper for a Hypothesis test.
+        @wraps(test, updated=())
+        def run(*, max_examples: int, **arguments: Any) -> None:
+            # Hypothesis has no public way to give one test several settings.
+            test._hypothesis_internal_use_settings = settings(usual, max_examples=max_examples)
+            test(**arguments)
+
+        count = Parameter("max_examples", Parameter.KEYWORD_ONLY)
+        run.__signature__ = Signature([*signature(test).parameters.values(), count])
+        run.pytestmark = getattr(test, "pytestmark", [])
+        counts = soak_except([in_ci, in_soaks], in_ci)
+        return pytest.mark.long(pytest.mark.parametrize("max_examples", counts)(run))
+
+    return decorate
 
 
 def each(*rows: tuple[Any, ...]) -> list[tuple[Any, ...]]:

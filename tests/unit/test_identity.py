@@ -7,8 +7,9 @@ import pickle
 import sys
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
+from support.repetition import example_counts
 
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
@@ -62,12 +63,12 @@ def test_one_flipped_bit_anywhere_breaks_the_signature(field: str) -> None:
 
 
 @pytest.mark.long
+@example_counts(in_ci=100, in_soaks=400)
 @given(
     st.binary(max_size=70) | st.binary(min_size=32, max_size=32),
     st.binary(max_size=70),
     st.binary(max_size=130) | st.binary(min_size=64, max_size=64),
 )
-@settings(max_examples=400)
 def test_verify_never_raises_on_arbitrary_bytes(peer_id, message, signature) -> None:
     assert verify(peer_id, message, signature) is False
     assert is_valid_peer_id(peer_id) in (True, False)

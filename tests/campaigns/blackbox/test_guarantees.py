@@ -26,6 +26,7 @@ FINER_TEA = Begin(MarketListing(gb.Market("TEA", "0.1", "0.1")))
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_in_a_few_schedules():
     counts = check_cases(cases(), draws=5, draw_seed=1)
     assert counts["trades"] and counts["retries"] and counts["cancel_orders"]

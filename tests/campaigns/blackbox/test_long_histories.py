@@ -4,7 +4,7 @@ import pytest
 from campaigns.blackbox.history import Violation
 from campaigns.blackbox.run import check_cases, long_cases
 from support.edits import Edit, plant
-from support.repetition import distinct
+from support.repetition import repeated
 
 pytestmark = pytest.mark.long
 
@@ -14,7 +14,8 @@ def play(*, witnesses, draws):
     return check_cases(drawn, draws=draws, draw_seed=1, shrinks=False)
 
 
-@pytest.mark.parametrize(("witnesses", "draws"), distinct([(0, 6), (4, 3)], in_ci=1))
+@pytest.mark.release
+@pytest.mark.parametrize(("witnesses", "draws"), repeated([(4, 3), (0, 6)], in_ci=1))
 def test_guarantees_hold_after_long_partitions_and_wrong_clocks(witnesses, draws):
     counts = play(witnesses=witnesses, draws=draws)
     assert counts["trades"] and counts["reads before replays"], counts

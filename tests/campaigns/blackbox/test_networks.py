@@ -24,6 +24,7 @@ def test_guarantees_hold_with_slow_links_nat_and_crashes():
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_guarantees_hold_over_tcp_links():
     def has_partition(case):
         return any(isinstance(fault, Partition) for fault in case.schedule.faults)

@@ -9,7 +9,7 @@ pytestmark = pytest.mark.long
 
 FIELD_SHARDS = field_shards()
 ACT_SHARDS = act_shards()
-ACTS_IN_CI = "late activations, witness", "lures, member"
+ACTS_IN_CI = ["lures, member"]
 ACTS_WITH_VOTES = "forked long bursts", "late activations", "levels", "misstatements", "twins"
 ACTS_WITH_VOTES += ("reforks",)
 

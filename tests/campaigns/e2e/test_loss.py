@@ -39,6 +39,7 @@ async def until_more_orders(club: Club, count: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 @real_time
 @pytest.mark.parametrize(
     ("loss", "has_witnesses"),

@@ -190,6 +190,7 @@ def remove_store(folder):
         file.unlink()
 
 
+@pytest.mark.release
 def test_guests_behind_routers_join_a_founder_who_gave_no_option(club):
     if reason := why_unavailable():
         pytest.skip(reason)
@@ -276,6 +277,7 @@ def test_homes_become_witnesses_and_are_told_that_they_depend_on_the_founder(clu
             assert member.ask("health")["warnings"] == {"links": answer["notice"]}
 
 
+@pytest.mark.release
 def test_guest_can_decline_to_listen(club):
     invitation = club.run("ann", "start", "--listen", "127.0.0.1:0").read_invitation()
     assert club.run("bob", "join", invitation, "--no-listen").ask("whoami")["address"] is None

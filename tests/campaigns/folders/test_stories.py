@@ -8,7 +8,7 @@ from campaigns.folders.campaign import play
 from campaigns.folders.conflicts import ALL_LOST, EXCEPTIONS
 from campaigns.folders.steps import HAND_OVERS, OF_ANY_MEMBER, Story, draw_story, short_stories
 from support.programs import ROOT
-from support.repetition import repeated
+from support.repetition import release_except, repeated
 
 SHORT = short_stories()
 
@@ -76,12 +76,13 @@ REGRESSIONS = [
         "start bob, chown ann"
     ),
 ]
+"""The newest come last, and CI plays only those."""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     "story",
-    [*SHORT[::1205], *repeated([*map(draw_story, range(3))])],
+    [*repeated(SHORT[::1205], in_ci=2), *repeated([*map(draw_story, range(3))], in_ci=1)],
     ids=str,
 )
 def test_story_loses_no_final_trade_and_the_market_resumes(story):
@@ -89,7 +90,7 @@ def test_story_loses_no_final_trade_and_the_market_resumes(story):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("text", REGRESSIONS)
+@pytest.mark.parametrize("text", release_except(REGRESSIONS, *REGRESSIONS[-3:]))
 def test_story_that_once_failed(text):
     assert play(Story.parse(text))["steps"]
 

@@ -25,6 +25,7 @@ from campaigns.fuzz.seeds import seeds
 from campaigns.fuzz.targets import MAX_BYTES, TARGETS
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from support.repetition import repeated, soak_except
 
 from gossipbook.transport.framing import framed
 from gossipbook.util.encoding import decode
@@ -33,6 +34,7 @@ REGRESSIONS = Path(__file__).parent / "regressions"
 DECODERS = [name for name in TARGETS if name != "protocol"]
 
 EXAMPLES = 200
+SCRIPT_SHARDS = 10
 
 
 @pytest.mark.long
@@ -41,8 +43,15 @@ def test_seed_inputs_are_valid_and_within_the_size_limit(name: str) -> None:
     found = seeds(name)
     assert len(found) > 2
     assert max(map(len, found)) <= TARGETS[name].max_bytes
-    for data in [*scenarios(), *random_scripts()] if name == "protocol" else found:
+    for data in scenarios() if name == "protocol" else found:
         TARGETS[name].run(data)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shard", repeated(range(SCRIPT_SHARDS), in_ci=1))
+def test_protocol_invariants_hold_for_random_seed_scripts(shard: int) -> None:
+    for data in [*random_scripts()][shard::SCRIPT_SHARDS]:
+        TARGETS["protocol"].run(data)
 
 
 @pytest.mark.long
@@ -193,11 +202,12 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("max_examples", soak_except([40, 200], 40))
 @pytest.mark.parametrize("name", DECODERS)
-def test_decoder_invariants_hold_for_arbitrary_input(name: str) -> None:
+def test_decoder_invariants_hold_for_arbitrary_input(name: str, max_examples: int) -> None:
     structured = STRUCTURED[name] if name in STRUCTURED else altered(name)
 
-    @settings(max_examples=EXAMPLES)
+    @settings(max_examples=max_examples)
     @given(mutated(name) | structured | st.binary(max_size=60))
     @example(b"")
     def run(data: bytes) -> None:

@@ -33,7 +33,7 @@ LINKS = (
 )
 
 
-@pytest.mark.parametrize("seed", repeated(range(400), in_ci=12))
+@pytest.mark.parametrize("seed", repeated(range(400), in_ci=4))
 def test_return_of_the_host_undoes_no_agreed_trade(seed):
     random = Random(seed)
     terms = random.choice([{}, {"closes": at(14)}, {"patient": True, "closes": at(14)}])

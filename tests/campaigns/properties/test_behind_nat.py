@@ -74,6 +74,7 @@ def play_with_byzantine_witness(schedule, cluster_seed):
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     "faults",
     [

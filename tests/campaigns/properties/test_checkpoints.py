@@ -24,13 +24,14 @@ GENESIS = with_witness_terms(Genesis("checkpoints", make_genesis(2).markets), ch
 CLUB = with_witness_terms(
     Genesis("club", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=25
 )
-SHARDS = 5
+SCHEDULES_IN_CI = 3
 SCHEDULES_PER_SHARD = 8
+SHARDS = [(shard, SCHEDULES_PER_SHARD) for shard in range(5)]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("shard", repeated(range(SHARDS), in_ci=1))
-def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
+@pytest.mark.parametrize(("shard", "count"), repeated([(0, SCHEDULES_IN_CI), *SHARDS], in_ci=1))
+def test_peers_converge_under_faults_regardless_of_pruning(shard: int, count: int) -> None:
     effects: Counter[str] = Counter()
 
     def play(schedule: Schedule, cluster_seed: int) -> None:
@@ -40,7 +41,7 @@ def test_peers_converge_under_faults_regardless_of_pruning(shard: int) -> None:
         effects["checkpoints"] += len(peers[0].running.finality.checkpoints.certificates) - 1
         effects["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)
 
-    play_drawn(play, draws=2_000 + shard, count=SCHEDULES_PER_SHARD, min_peers=4)
+    play_drawn(play, draws=2_000 + shard, count=count, min_peers=4)
     assert effects["checkpoints"] and effects["pruned"], effects
 
 

@@ -5,12 +5,13 @@ timestamps stay close to the true time.
 from dataclasses import dataclass
 
 import pytest
-from hypothesis import event, example, given, settings
+from hypothesis import event, example, given
 from hypothesis import strategies as st
 from oracles.exemptions import (
     UNCONVERGED,
 )
 from oracles.judge import judge
+from support.repetition import example_counts
 from support.scenario import cluster_of, limit
 
 import gossipbook as gb
@@ -124,7 +125,7 @@ STEPS = (
 
 
 @pytest.mark.long
-@settings(max_examples=15)
+@example_counts(in_ci=4, in_soaks=15)
 @given(clocks(), st.integers(0, 999))
 @example(Clocks((0.0, 0.0), (0.6,), STEPS), 883)  # shifts an accurate clock by 1.18 s
 @example(Clocks((0.0, 0.0), (-3.0,), (("drift", 0, 0.6), ("glitch", 1, -3.0))), 0)
@@ -152,6 +153,7 @@ def check_clocks(drawn: Clocks, seed: int) -> None:
 
 
 @pytest.mark.long
+@example_counts(in_ci=20, in_soaks=100)
 @given(st.integers(-8_000, 8_000), st.integers(0, 999))
 def test_two_peers_meet_halfway_or_500_ms_before_the_later_clock(apart_ms: int, seed: int) -> None:
     cluster = cluster_of(2, seed=seed, link=gb.sim.Link(latency=(0.005, 0.005)))

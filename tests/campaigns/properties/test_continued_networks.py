@@ -9,6 +9,7 @@ from campaigns.simulated.listings import play_listing_scenario
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_witnesses_that_overlap_every_quorum_can_continue_the_network() -> None:
     assert sum(play_with_last_words(seed)["groups"] for seed in range(3, 6)) > 50
 

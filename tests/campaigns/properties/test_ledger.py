@@ -31,6 +31,7 @@ from gossipbook.sim.adversaries import Adversary, FalseUpgrades
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_ledger_and_positions_agree_with_a_replay_of_the_logs() -> None:
     assert play_ledger_scenario(1039)["trades"] > 0
 

@@ -7,7 +7,7 @@ from oracles.exemptions import (
     UNCONVERGED,
 )
 from oracles.judge import judge
-from support.repetition import release_except
+from support.repetition import distinct
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -65,7 +65,8 @@ def seconds_until_final(seed: int, kind: str, *, minutes: int) -> float:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("seed", "kind"), [(54, "cut off together"), (18, "cut off together"), (73, "cut off alone")]
+    ("seed", "kind"),
+    distinct([(54, "cut off together"), (18, "cut off together"), (73, "cut off alone")], in_ci=1),
 )
 def test_finality_resumes_quickly_after_a_two_minute_partition(seed: int, kind: str) -> None:
     """Regression: these seeds took 20 s, because the redial backoff kept growing."""
@@ -73,7 +74,8 @@ def test_finality_resumes_quickly_after_a_two_minute_partition(seed: int, kind: 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", release_except(OFFLINE_FAULTS + ONLINE_FAULTS, "crash"))
+@pytest.mark.release
+@pytest.mark.parametrize("kind", OFFLINE_FAULTS + ONLINE_FAULTS)
 def test_finality_resumes_quickly_after_long_stalls(kind: str) -> None:
     """``STALLS=100`` runs 100 stalls of each kind. The median and worst times are printed."""
     took_s = sorted(

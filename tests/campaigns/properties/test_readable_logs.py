@@ -14,10 +14,11 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import TestAuthor, at
 from support.payloads import LIMIT, instructions
+from support.repetition import example_counts
 from support.store_files import folder_in_memory
 
 import gossipbook as gb
@@ -60,7 +61,7 @@ entries = st.tuples(
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@example_counts(in_ci=10, in_soaks=40)
 @given(st.lists(entries, min_size=1, max_size=8))
 def test_any_valid_payload_is_readable_through_queries_and_cli(
     drawn: list[tuple[int, int, list[Instruction]]],

@@ -19,13 +19,15 @@ from gossipbook.storage.restoring import new_replica
 BATCH = 6
 
 
-@pytest.mark.parametrize("first_seed", repeated(range(0, 8 * BATCH, BATCH), in_ci=3))
+@pytest.mark.long
+@pytest.mark.parametrize("first_seed", repeated(range(0, 8 * BATCH, BATCH), in_ci=1))
 def test_replicas_agree_with_the_reference(first_seed):
     counts = sum(map(play_history, range(first_seed, first_seed + BATCH)), Counter())
     assert all(counts[name] for name in ("repeats", "forks", "packings", "swaps", "cached starts"))
 
 
-@pytest.mark.parametrize("seed", repeated(range(24), in_ci=6))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", repeated(range(24), in_ci=1))
 def test_peers_that_begin_with_different_logs_never_recheck_their_books(seed):
     random = Random(seed)
     genesis = gb.Genesis("repeats", [draw_market(random, "A"), gb.Market("B")], start=START_MS)

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
 from oracles.judge import judge
+from support.repetition import example_counts
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -172,7 +173,7 @@ def test_members_keep_her_time(network: Network, events: list, seed: int) -> Non
     judge(run.cluster)
 
 
-@settings(max_examples=20)
+@example_counts(in_ci=5, in_soaks=20)
 @given(networks(), st.integers(0, 5), st.sampled_from((-3_600, -55, -3, 3, 55, 3_600)))
 def test_liar_moves_only_the_peers_that_have_no_other_link(
     drawn: Network, choice: int, by_s: int

@@ -39,19 +39,14 @@ SAMPLE = (
     "autopilot:lost:folder:cat",
 )
 """The campaign ``stops`` plays all cases."""
-IN_CI = (
-    "open:first:path:nobody",
-    "open:lost:path:nobody",
-    "sole:lost:path:cat",
-    "guest:join:folder:all",
-)
 
 
-@pytest.mark.parametrize("name", release_except(SAMPLE, *IN_CI))
+@pytest.mark.parametrize("name", release_except(SAMPLE, "open:first:path:nobody"))
 def test_stop_at_any_step_is_safe(name):
     assert play_sweep(0, only=name)["stops"] > 0
 
 
+@pytest.mark.release
 def test_sweep_finds_and_replays_a_file_that_is_written_in_place(monkeypatch):
     bug = Edit(
         "founding._create_files",

@@ -232,5 +232,5 @@ PROGRAMS = [
     ),
 ]
 
-IN_CI = "tutorial.md", "guides/trading_program.md", "hosts", "bots", "two_peers.py"
+IN_CI = "hosts", "bots", "two_peers.py"
 """The names of the programs that CI runs. The release check runs all others."""

@@ -85,6 +85,7 @@ def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.usefixtures("isolation")
 @each_release("handed_over.tar.gz")
 def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> None:

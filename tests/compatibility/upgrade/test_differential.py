@@ -7,6 +7,7 @@ from campaigns.differential.corrections import Correction
 from campaigns.differential.player import play
 from campaigns.differential.programs import draw_program
 from compatibility.previous import PREVIOUS_RELEASE
+from support.repetition import distinct
 
 RELEASE = PREVIOUS_RELEASE
 EXTENSION_SEED = 0
@@ -20,7 +21,9 @@ RETURN_SEED = 914819
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [EXTENSION_SEED, OVERTIME_SEED, BAN_SEED, RETURN_SEED])
+@pytest.mark.parametrize(
+    "seed", distinct([EXTENSION_SEED, OVERTIME_SEED, BAN_SEED, RETURN_SEED], in_ci=1)
+)
 def test_program_has_the_results_of_the_previous_release(seed, old):
     assert check_program(draw_program(seed), old)["equal results"] > 100
 

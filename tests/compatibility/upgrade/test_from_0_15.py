@@ -64,6 +64,7 @@ async def test_orders_of_both_sides_merge_without_witnesses(
         await network.until_all(lambda peer: fills(peer.trades("TEA")) == [(sold, bought, 9, 1)])
 
 
+@pytest.mark.release
 async def test_quorum_of_upgraded_witnesses_finalizes_and_the_last_catches_up(old, tmp_path):
     async with mixed_network(old, tmp_path, members=WITNESSES, loss=0.05) as network:
         await network.start(old, *WITNESSES)

@@ -39,7 +39,7 @@ class WrongUnit(Adversary):
 
 
 @pytest.mark.parametrize("seed", repeated(range(8), in_ci=1))
-@pytest.mark.parametrize("unit", WRONG_HLC)
+@pytest.mark.parametrize("unit", repeated([*WRONG_HLC], in_ci=1))
 def test_peer_catches_up_while_the_visitor_keeps_ordering(unit, seed, monkeypatch):
     random = Random(seed)
     # Pauses of up to a second, as after 80,000 orders.

@@ -1,10 +1,11 @@
 """An engine that reuses a live book equals one built from the checkpoint's bytes."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.matching import NaiveMarket, random_commands
 from support.corruptions import DETECTED, ENCODED, REPLACED
+from support.repetition import example_counts
 
 from gossipbook.book import digest
 from gossipbook.book.level import Key
@@ -39,7 +40,7 @@ def observed(engine: MatchingEngine, keys: list[Key], now_ms: int) -> list[objec
 
 
 @pytest.mark.long
-@settings(max_examples=40, deadline=None)
+@example_counts(in_ci=8, in_soaks=40)
 @given(
     seed=st.integers(0, 1 << 32),
     policy=st.sampled_from(SELF_TRADE_POLICIES),

@@ -1,9 +1,10 @@
 """An author's open orders in final history, compared with a scan of all its orders."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.matching import random_commands
+from support.repetition import example_counts
 
 from gossipbook.book.commands import SIDES, key_of
 from gossipbook.book.level import Key
@@ -28,7 +29,7 @@ def assert_equals_scan(engine: MatchingEngine, keys: list[Key], final_ms: int) -
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@example_counts(in_ci=10, in_soaks=40)
 @given(
     seed=st.integers(0, 2**32),
     self_trade=st.sampled_from(["allow", "cancel-resting", "cancel-both"]),

@@ -1,9 +1,10 @@
 """An author's resting orders, compared with a scan of the book."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.matching import random_commands
+from support.repetition import example_counts
 
 from gossipbook.book.commands import key_of
 from gossipbook.book.matching import MatchingEngine
@@ -35,7 +36,7 @@ def test_read_visits_neither_closed_orders_nor_those_of_others() -> None:
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@example_counts(in_ci=10, in_soaks=40)
 @given(
     seed=st.integers(0, 2**32),
     self_trade=st.sampled_from(["allow", "cancel-resting", "cancel-incoming", "cancel-both"]),

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
-from support.repetition import distinct
+from support.repetition import distinct, example_counts
 
 from gossipbook.book.events import Trade
 from gossipbook.book.level import Key
@@ -55,7 +55,7 @@ FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, m
 
 @pytest.mark.long
 @pytest.mark.parametrize("policy", distinct(SELF_TRADE_POLICIES, in_ci=1))
-@settings(max_examples=60)
+@example_counts(in_ci=15, in_soaks=60)
 @given(flow=FLOWS, batch_size=st.integers(1, 12))
 def test_streaming_market_matches_engine_trades_totals_and_root(
     policy: str, flow: list[tuple[PeerId, Instruction]], batch_size: int

@@ -12,7 +12,6 @@ from unittest.mock import MagicMock
 
 import pytest
 from support.programs import ROOT
-from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook import experiments
@@ -99,7 +98,8 @@ def interrupt_without_a_signal(study):
     study.stdin.flush()
 
 
-@pytest.mark.parametrize("interrupt", distinct([press_ctrl_c, interrupt_without_a_signal], in_ci=1))
+@pytest.mark.release
+@pytest.mark.parametrize("interrupt", [press_ctrl_c, interrupt_without_a_signal])
 def test_interrupt_ends_all_processes_quietly_and_keeps_the_finished_rows(interrupt, interrupted):
     assert interrupted(interrupt) == (-signal.SIGINT, "cleaned up")
 
@@ -123,6 +123,7 @@ def cluster():
         yield cluster
 
 
+@pytest.mark.release
 def test_interrupt_ends_the_runs_on_dask_workers(interrupted, cluster):
     ended = interrupted(press_ctrl_c, dask=cluster.scheduler_address)
     assert ended == (-signal.SIGINT, "cleaned up")

@@ -6,7 +6,8 @@ from contextlib import suppress
 from math import inf
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
+from support.repetition import example_counts
 
 import gossipbook as gb
 from gossipbook.experiments import diagram
@@ -192,7 +193,7 @@ def test_messages_of_a_schedule_repeat_its_run_with_the_global_generator():
 
 
 @pytest.mark.parametrize("options", [{}, {"gossiper": Direct, "repair": False}])
-@settings(max_examples=4, deadline=None, derandomize=True)
+@example_counts(in_ci=2, in_soaks=4)
 @given(schedule=fault_schedules(GENESIS, min_orders=8, min_faults=2))
 def test_recorded_holdings_equal_the_logs_after_generated_faults(options, schedule):
     played, sent = ScheduleRun(schedule, GENESIS, **options), []

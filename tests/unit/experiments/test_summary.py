@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from support.repetition import distinct
+from support.repetition import distinct, soak_except
 
 from gossipbook.experiments.intervals import estimate_share, interval_rank
 from gossipbook.experiments.summary import Summary, describe_intervals, statistic_of, summarize
@@ -21,7 +21,7 @@ def test_interval_matches_the_table_of_the_sign_test(count, rank, confidence):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [3, 6, 20])
+@pytest.mark.parametrize("seeds", soak_except([3, 6, 20], 6))
 @pytest.mark.parametrize("observed_s", [inf, 1.0])
 def test_interval_covers_the_true_median_as_often_as_it_states(seeds, observed_s):
     """Each run has an exponential delay, whose median is ln 2, and samples that share it."""

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 import pytest
+from support.repetition import soak_except
 
 import gossipbook as gb
 from gossipbook import experiments
@@ -211,7 +212,7 @@ def test_rest_after_the_load_costs_nothing():
     assert brief["bytes_per_delivery"] == rested["bytes_per_delivery"]
 
 
-@pytest.mark.parametrize("lead_s", [0.15, 2.0])
+@pytest.mark.parametrize("lead_s", soak_except([0.15, 2.0], 2.0))
 def test_orders_of_the_lead_are_not_paid_for_twice(lead_s):
     """Deliveries take up to 1 s. Only the few frames in flight at either end can be miscounted."""
     load = {"lead_s": lead_s, "orders_per_s": 40.0, "seconds": 1.0}

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from reference.authors import TestAuthor, at, buy, naive_effective
+from support.repetition import example_counts
 
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
@@ -65,7 +66,7 @@ def expected(entries: list[Entry], sealed: Sequence[Entry] = ()) -> list[tuple[E
 
 
 @pytest.mark.long
-@settings(max_examples=200)
+@example_counts(in_ci=50, in_soaks=200)
 @given(st.permutations(ENTRIES), st.data())
 def test_any_arrival_order_and_batching_gives_sorted_order(
     arrivals: list[Entry], data: st.DataObject

@@ -91,6 +91,7 @@ def check_followed(peer: gb.sim.SimulatedPeer) -> int:
 
 
 @pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("shard", repeated(range(7), in_ci=1))
 def test_incremental_aggregates_equal_those_of_the_final_history(shard: int) -> None:
     busted = 0

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import START_MS, TestAuthor, at, buy, sell
 from support.old_replicas import PACE_MS, OldReplica, counting_block_decodes
+from support.repetition import example_counts
 from support.tiny_windows import tiny_windows
 
 import gossipbook as gb
@@ -55,6 +56,7 @@ def add_late(old, author, *commands, time_ms):
 
 
 @pytest.mark.long
+@example_counts(in_ci=20, in_soaks=100)
 @given(
     st.lists(CALLS, min_size=12, max_size=20),
     st.lists(st.tuples(st.integers(0, 22), CALLS), min_size=1, max_size=4),

@@ -7,7 +7,7 @@ from fractions import Fraction
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.repetition import repeated
+from support.repetition import soak_except
 
 import gossipbook as gb
 from gossipbook.market_data import Positions
@@ -25,7 +25,7 @@ SIZES = st.integers(1, 99) | st.integers(1, MAX_UNITS)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("digits", repeated([8, 28]))
+@pytest.mark.parametrize("digits", soak_except([8, 28], 28))
 @given(
     st.sampled_from(MARKETS),
     st.lists(st.tuples(st.sampled_from(["buy", "sell"]), SIZES, SIZES), max_size=8),

@@ -4,9 +4,10 @@ from dataclasses import replace
 from fractions import Fraction
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.classroom import classroom
+from support.repetition import example_counts
 from support.virtual_time import run_in_virtual_time
 
 import gossipbook as gb
@@ -19,7 +20,7 @@ STEPS = st.one_of(
 
 
 @pytest.mark.long
-@settings(max_examples=10)
+@example_counts(in_ci=4, in_soaks=10)
 @given(st.lists(STEPS, min_size=4, max_size=10))
 def test_bills_equal_the_sums_of_the_trades_that_were_made(steps):
     run_in_virtual_time(play_and_check, steps)

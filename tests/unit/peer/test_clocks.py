@@ -45,7 +45,7 @@ class Peers(AsyncExitStack):
         return await self.enter_async_context(peer), clock
 
 
-@pytest.mark.parametrize("healthy_count", repeated([1, 3]))
+@pytest.mark.parametrize("healthy_count", repeated([1, 3], in_ci=1))
 @pytest.mark.parametrize("off_s", [-2 * HOURS, -110, 110, 2 * HOURS])
 async def test_new_peer_reports_clock_skew_and_stays_behind_if_its_clock_is_slow(
     healthy_count: int, off_s: float

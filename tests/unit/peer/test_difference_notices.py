@@ -238,7 +238,7 @@ async def trade(peers, seconds, *, pause_s=0.2):
             ([BOB], -40, 2),
             ([BOB, CAT], 9, 3),
         ],
-        in_ci=4,
+        in_ci=1,
     ),
 )
 @virtual_time

@@ -322,7 +322,7 @@ async def test_guest_waits_for_the_other_witnesses_and_learns_their_names(autoju
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("name", repeated(["witness", "force", "as", "for", "member"]))
+@pytest.mark.parametrize("name", repeated(["witness", "force", "as", "for", "member"], in_ci=2))
 async def test_command_for_the_other_witnesses_works_whatever_the_guest_is_called(
     autojump_clock, name
 ):

@@ -2,6 +2,7 @@
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import limit
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
@@ -23,7 +24,7 @@ CLUB = gb.Genesis(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [1, 2, 9, 25])
+@pytest.mark.parametrize("count", repeated([1, 2, 9, 25], in_ci=3))
 async def test_opened_peers_are_linked_and_caught_up(count: int) -> None:
     async with open_peers(OPEN, count) as peers:
         assert len({peer.peer_id for peer in peers}) == count

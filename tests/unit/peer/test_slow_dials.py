@@ -23,7 +23,7 @@ async def test_address_is_gossiped_if_a_dial_succeeds_after_its_timeout():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("apart_s", repeated([30, 37, 44]))
+@pytest.mark.parametrize("apart_s", repeated([30, 37, 44], in_ci=1))
 @pytest.mark.parametrize("handshake_s", [3.3, 7.7])  # of this transport and of TLS, at 2.2 s
 async def test_first_dial_after_a_partition_relinks_despite_a_slow_handshake(handshake_s, apart_s):
     names = ["first", "second"]

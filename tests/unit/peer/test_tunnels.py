@@ -25,7 +25,7 @@ async def start_all(group, servers, homes):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(2)))
+@pytest.mark.parametrize("seed", repeated(range(2), in_ci=1))
 async def test_witnesses_behind_nat_link_through_a_relay(seed):
     async with group_of(["server", *HOMES], seed=seed) as group:
         await start_all(group, ["server"], HOMES)

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
+from support.repetition import example_counts
 
 from gossipbook.replica.market import NEVER, ReplicaSettings
 from gossipbook.storage.restoring import new_replica
@@ -86,6 +87,7 @@ ORDERS = st.builds(
 
 
 @pytest.mark.long
+@example_counts(in_ci=25, in_soaks=100)
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 3_000), ORDERS), min_size=8))
 def test_triple_is_that_of_a_peer_with_only_the_applied_entries(writes):
     replica, authors = downloading(), {number: TestAuthor(number) for number in (1, 2, 3)}

@@ -4,10 +4,11 @@ from itertools import product
 from unittest.mock import Mock
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.approvals import MAX_BYTES, meaning_of
 from support.approvals import decoded_meaning
+from support.repetition import example_counts
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -51,7 +52,7 @@ def test_every_combination_of_fields_means_what_it_meant():
 
 
 @pytest.mark.long
-@settings(max_examples=300, deadline=None)
+@example_counts(in_ci=100, in_soaks=300)
 @given(st.data())
 def test_damaged_payload_means_what_it_meant(data):
     tag, fields = data.draw(st.sampled_from(VALID))

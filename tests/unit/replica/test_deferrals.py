@@ -7,6 +7,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sell
+from support.repetition import example_counts
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -50,6 +51,7 @@ def with_deferred_entry(genesis=GENESIS):
 
 
 @pytest.mark.long
+@example_counts(in_ci=25, in_soaks=100)
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3_000), ORDERS), min_size=8))
 def test_books_and_updates_equal_a_replay_of_prefixes(writes):
     replica, authors, events = downloading(), [TestAuthor(n) for n in range(4)], set()

@@ -5,6 +5,7 @@ from contextlib import closing
 import pytest
 from reference.authors import START_MS, TestAuthor, at
 from support.aged_stores import AgedMarket
+from support.repetition import repeated
 from support.store_files import tamper
 from support.tiny_windows import tiny_windows
 
@@ -49,7 +50,7 @@ def test_corrupt_store_is_read_in_pages_but_repaired_with_all_its_entries(tmp_pa
             assert len(file.read().entries) == 33
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", repeated(range(4), in_ci=1))
 def test_packed_content_can_be_replayed_twice(tmp_path, seed):
     market = AgedMarket(seed)
     with tiny_windows():

@@ -6,7 +6,7 @@ from itertools import count
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import (
     GENESIS,
@@ -20,6 +20,7 @@ from reference.authors import (
     sell,
 )
 from reference.matching import NaiveMarket
+from support.repetition import example_counts
 
 from gossipbook.book.commands import CommandId
 from gossipbook.book.digest import book_root
@@ -173,7 +174,7 @@ def naive_markets(rows: Iterable[Row]) -> list[NaiveMarket]:
 
 
 @pytest.mark.long
-@settings(max_examples=60)
+@example_counts(in_ci=15, in_soaks=60)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
 def test_any_arrival_order_and_batching_matches_the_reference_model(
     seed: int, shuffler: Any, data: st.DataObject
@@ -203,7 +204,7 @@ def test_any_arrival_order_and_batching_matches_the_reference_model(
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@example_counts(in_ci=10, in_soaks=40)
 @given(st.integers(0, 7), st.randoms(use_true_random=False), st.data())
 def test_digests_at_every_cut_match_the_reference_model(
     seed: int, shuffler: Any, data: st.DataObject

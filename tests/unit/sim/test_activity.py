@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import FailedHealthCheck
 from hypothesis.stateful import run_state_machine_as_test
 from support.geneses import with_witness_terms
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook import testing
@@ -125,7 +126,7 @@ def test_market_whose_accepted_orders_were_pruned_is_not_named():
     )
 
 
-@pytest.mark.parametrize(("terms", "cause"), OBSTACLES)
+@pytest.mark.parametrize(("terms", "cause"), repeated(OBSTACLES, in_ci=1))
 def test_machine_names_the_cause_before_hypothesis_gives_up(terms, cause):
     class Idle(ClusterMachine):
         genesis = gb.Genesis("fair", [gb.Market("TEA", **terms)], MEMBERS, witnesses=[])

@@ -186,6 +186,7 @@ short = settings(max_examples=40, stateful_step_count=20, database=None, derando
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_cluster_machine_runs_contain_trades_and_are_checked_after_convergence() -> None:
     class Quiet(RecordingMachine):
         pass

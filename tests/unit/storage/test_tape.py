@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.geneses import with_witness_terms
-from support.repetition import repeated
+from support.repetition import example_counts, repeated
 from support.scenario import GENESIS, cluster_of, trade
 
 import gossipbook as gb
@@ -69,7 +69,7 @@ def test_truncated_tape_raises_store_error(length: int) -> None:
 
 
 @pytest.mark.long
-@settings(max_examples=500)
+@example_counts(in_ci=150, in_soaks=500)
 @given(bit=st.integers(8 * len(MAGIC), 8 * len(TAPE) - 1))
 def test_every_flipped_bit_in_a_tape_is_detectable(bit: int) -> None:
     data = bytearray(TAPE)

@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pytest
 import trio
+from support.repetition import soak_except
 from support.scenario import GENESIS, limit
 
 import gossipbook as gb
@@ -189,7 +190,7 @@ def test_rival_takes_its_share_at_a_price_one_tick_better(side, price, percent, 
 
 @pytest.mark.long
 @pytest.mark.parametrize("side", ["sell", "buy"])
-@pytest.mark.parametrize("witnesses", [0, 1, 4])
+@pytest.mark.parametrize("witnesses", soak_except([0, 1, 4], 0, 4))
 def test_rival_takes_away_a_fill_that_the_program_has_seen(side, witnesses):
     def loses_its_fill(seed):
         peers, steps = [], (TradeWithProgram(rival_percent=100), RunFor(300))

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 from hypothesis import Phase, given, seed, settings
 from support.planted_bugs import rate
+from support.repetition import distinct
 
 import gossipbook as gb
 from gossipbook import testing
@@ -53,7 +54,7 @@ def fails(side, witnesses, draw_seed, *, waits_for_finality=False, examples=100,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("side", "witnesses"), SETUPS)
+@pytest.mark.parametrize(("side", "witnesses"), distinct(SETUPS, in_ci=1))
 def test_delivery_on_tentative_fills_is_found(side, witnesses):
     assert fails(side, witnesses, 0, examples=40, faults=["partition"], max_episodes=1)
 

@@ -327,6 +327,7 @@ for seed in (1, 2):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_same_seed_gives_the_same_run_in_every_process():
     """The processes differ in hash seed and memory addresses, and no plugin seeds trio in them."""
     runs = [

@@ -4,8 +4,9 @@ from collections import Counter
 from itertools import combinations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
+from support.repetition import example_counts
 from support.scenario import GENESIS
 
 import gossipbook as gb
@@ -36,7 +37,7 @@ def overlaps(schedule):
 
 
 @pytest.mark.long
-@settings(max_examples=30)
+@example_counts(in_ci=10, in_soaks=30)
 @given(SCHEDULES | fault_schedules(GENESIS, sleep=True), st.randoms(use_true_random=True))
 def test_only_the_guilty_faults_remain_and_no_new_overlap_is_tried(schedule, random):
     guilty = Counter(map(repr, random.sample(schedule.faults, min(2, len(schedule.faults)))))

@@ -1,8 +1,8 @@
 import cbor2
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
-from support.repetition import each
+from support.repetition import each, example_counts
 
 from gossipbook.errors import EncodingError, UsageError
 from gossipbook.util.encoding import MAX_INTEGER, array_head, decode, encode
@@ -20,8 +20,8 @@ for _ in range(4):
 
 
 @pytest.mark.long
+@example_counts(in_ci=100, in_soaks=300)
 @given(items)
-@settings(max_examples=300)
 def test_encoding_round_trips_and_is_standard_cbor(item) -> None:
     data = encode(item)
     assert decode(data, max_size=len(data)) == item
@@ -38,8 +38,8 @@ def assert_strict(data: bytes) -> None:
 
 
 @pytest.mark.long
+@example_counts(in_ci=200, in_soaks=1000)
 @given(st.binary(max_size=30))
-@settings(max_examples=1000)
 def test_arbitrary_bytes_are_rejected_or_canonical(data) -> None:
     assert_strict(data)
 
@@ -51,15 +51,15 @@ pieces = st.one_of(heads, st.just(b"\x00"), st.just(b"\xff"), st.binary(min_size
 
 
 @pytest.mark.long
+@example_counts(in_ci=200, in_soaks=1000)
 @given(st.lists(pieces, max_size=12).map(b"".join))
-@settings(max_examples=1000)
 def test_arbitrary_cbor_heads_are_rejected_or_canonical(data) -> None:
     assert_strict(data)
 
 
 @pytest.mark.long
+@example_counts(in_ci=100, in_soaks=300)
 @given(items, st.data())
-@settings(max_examples=300)
 def test_mutated_encoding_is_rejected_or_canonical(item, data) -> None:
     encoded = bytearray(encode(item))
     position = data.draw(st.integers(0, len(encoded) - 1))
@@ -68,8 +68,8 @@ def test_mutated_encoding_is_rejected_or_canonical(item, data) -> None:
 
 
 @pytest.mark.long
+@example_counts(in_ci=50, in_soaks=200)
 @given(items, st.data())
-@settings(max_examples=200)
 def test_truncated_or_extended_encoding_is_rejected(item, data) -> None:
     encoded = encode(item)
     cut = data.draw(st.integers(0, len(encoded) - 1))

@@ -2,9 +2,10 @@ from random import Random
 
 import pytest
 from blake3 import blake3
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.merkle import naive_root, naive_subtree
+from support.repetition import example_counts
 
 from gossipbook.errors import UsageError
 from gossipbook.util.merkle import EMPTY_ROOT, MerkleTree, hash_bytes
@@ -90,8 +91,8 @@ FROZEN_ROOT = "15415d68cdebc49a769e2a054c47f832f385ac7bafe77610f2fa93db229e2be1"
 
 
 @pytest.mark.long
+@example_counts(in_ci=75, in_soaks=300)
 @given(operations)
-@settings(max_examples=300)
 def test_random_updates_match_reference_and_leave_snapshots_unchanged(steps) -> None:
     tree, items = MerkleTree(3), {}
     kept = []
@@ -170,8 +171,8 @@ def test_keys_diverging_at_every_nibble_match_reference() -> None:
 
 
 @pytest.mark.long
+@example_counts(in_ci=50, in_soaks=200)
 @given(contents, st.lists(st.sampled_from([0, 1, 15]), max_size=6).map(bytes))
-@settings(max_examples=200)
 def test_subtree_equals_tree_of_keys_with_prefix(items, prefix) -> None:
     tree = tree_of(items)
     part = naive_subtree(items, prefix)

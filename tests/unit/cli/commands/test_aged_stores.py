@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.aged_stores import AgedMarket
+from support.repetition import repeated
 from support.tiny_windows import tiny_windows
 from unit.cli.ledgers import run
 
@@ -41,7 +42,7 @@ def results_of(command: str) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("flaw", [None, "signature", "checksum"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 @pytest.mark.parametrize("command", COMMANDS)
 def test_packing_changes_no_output_or_file(tmp_path, monkeypatch, command, seed, flaw):
     market = AgedMarket(seed)

@@ -308,7 +308,9 @@ def test_two_processes_driven_through_pipes_reach_the_same_state(files: Files) -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
+@pytest.mark.parametrize(
+    ("number", "status"), distinct([(signal.SIGTERM, 143), (signal.SIGINT, 130)], in_ci=1)
+)
 def test_signal_before_end_of_input_sets_exit_status(
     files: Files, number: int, status: int
 ) -> None:

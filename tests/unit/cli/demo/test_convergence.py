@@ -5,6 +5,7 @@ import re
 
 import pytest
 from click.testing import CliRunner
+from support.repetition import repeated
 
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
@@ -46,7 +47,7 @@ def test_json_has_the_keys_of_a_run_with_witnesses():
     assert {peer["final"] for peer in plain["peers"]} == {0}
 
 
-@pytest.mark.parametrize("seed", ["1", "2", "3"])
+@pytest.mark.parametrize("seed", repeated(["1", "2", "3"], in_ci=1))
 def test_few_orders_at_few_peers_still_show_a_rollback(seed):
     result = run("--peers", "3", "--orders", "40", "--seed", seed)
     assert result.exit_code == 0, result.stderr

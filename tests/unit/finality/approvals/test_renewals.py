@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 from support.geneses import with_witness_terms
-from support.repetition import repeated
+from support.repetition import repeated, soak_except
 from support.scenario import limit
 from support.trio_peers import keypair
 
@@ -159,7 +159,7 @@ def test_pending_halt_is_renewed_once_after_a_change_of_the_opening_time():
     assert (tea(cluster).opens, tea(cluster).closes) == (None, gb.HALTED)
 
 
-@pytest.mark.parametrize("witnesses", [1, 4])
+@pytest.mark.parametrize("witnesses", soak_except([1, 4], 4))
 @pytest.mark.parametrize("position", range(3))
 @pytest.mark.long
 def test_later_change_of_a_term_by_the_same_witness_ends_up_in_force(witnesses, position):

@@ -7,7 +7,7 @@ import trio
 from support.club import GENESIS, ORDER, club, place_promptly, seated
 from support.guests import final_reply, invite
 from support.protocol_driver import key
-from support.repetition import distinct
+from support.repetition import distinct, repeated, soak_except
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -30,7 +30,8 @@ def terms(peer):
     return market.max_open_orders, market.closes
 
 
-@pytest.mark.parametrize("seats", [1, 3])
+@pytest.mark.long
+@pytest.mark.parametrize("seats", soak_except([1, 3], 3))
 async def test_volunteer_without_a_seat_hosts_and_each_call_returns_with_its_effect(seats):
     async with club(seats + 1, witnesses=seats) as cluster:
         standby, old, new = cluster.peers[-1], key(20).peer_id, key(21).peer_id
@@ -101,7 +102,7 @@ async def test_ignored_request_names_the_witnesses_and_never_takes_effect():
         assert terms(bob) == (None, None)
 
 
-@pytest.mark.parametrize("delay_ms", range(0, 400, 80))
+@pytest.mark.parametrize("delay_ms", repeated(range(0, 400, 80), in_ci=2))
 async def test_rival_that_is_told_of_its_failure_does_not_win_later(delay_ms):
     async with club(4, witnesses=3, seed=delay_ms) as cluster:
         made = set()

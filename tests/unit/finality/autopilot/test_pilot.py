@@ -8,6 +8,7 @@ import pytest
 import trio
 from support.club import GENESIS, ORDER, TEA, club, place_promptly, seated
 from support.protocol_driver import key
+from support.repetition import repeated, soak_except
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -17,7 +18,7 @@ from gossipbook.cli.prompt.status import answer_status
 pytestmark = [virtual_time, pytest.mark.long]
 
 
-@pytest.mark.parametrize(("size", "seats"), [(2, 1), (3, 3), (4, 3), (6, 5)])
+@pytest.mark.parametrize(("size", "seats"), repeated([(2, 1), (3, 3), (4, 3), (6, 5)], in_ci=3))
 async def test_volunteers_fill_an_odd_number_of_seats_beside_the_founder(size, seats):
     async with club(size) as cluster:
         assert len(seated(cluster)) == seats and 0 in seated(cluster)
@@ -64,7 +65,8 @@ async def test_witness_that_stops_beside_a_crashed_one_leaves_a_quorum():
         await place_promptly(cluster.peers[1])
 
 
-@pytest.mark.parametrize("delay_ms", range(4_800, 5_400, 100))
+@pytest.mark.long
+@pytest.mark.parametrize("delay_ms", soak_except(range(4_800, 5_400, 100), 4900, 5100))
 async def test_standbys_that_stop_while_they_are_promoted_leave_a_quorum(delay_ms):
     async with testing.open_cluster(GENESIS, 3, autopilot=True) as cluster:
         await trio.sleep(delay_ms / 1_000)
@@ -108,7 +110,9 @@ async def test_joint_stop_reviews_the_seats_in_few_of_its_steps(monkeypatch):
         assert pilot._review.call_count < pilot.after_step.call_count / 5
 
 
-@pytest.mark.parametrize("offsets_s", [(0, 5, 0), (0, -5, 0), (0, 6, 6, -3, -3)])
+@pytest.mark.parametrize(
+    "offsets_s", soak_except([(0, 5, 0), (0, -5, 0), (0, 6, 6, -3, -3)], (0, 5, 0))
+)
 async def test_even_number_of_witnesses_agree_on_the_time(offsets_s):
     async with club(len(offsets_s), witnesses=len(offsets_s)) as cluster:
         for index, offset_s in enumerate(offsets_s):
@@ -214,7 +218,7 @@ async def test_any_witness_acts_as_a_host_and_no_operator_is_asked():
         assert gb.ApprovalRequested not in map(type, iter(events.read_nowait, None))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 async def test_only_one_of_two_rival_listings_takes_effect(seed):
     async with club(3, seed=seed) as cluster:
         for index in 1, 2:
@@ -225,7 +229,7 @@ async def test_only_one_of_two_rival_listings_takes_effect(seed):
         assert len(cluster.peers[0].genesis.revisions) == 2
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 async def test_last_seat_goes_to_an_open_port(seed):
     async with club(3, dialable=[0, 1], seed=seed) as cluster:
         await cluster.leave(0)

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.protocol_driver import key
+from support.repetition import example_counts
 
 import gossipbook as gb
 from gossipbook.finality.autopilot.policy import Seat, View, decide
@@ -113,7 +114,7 @@ def test_present_witnesses_keep_a_quorum_whichever_approvals_take_effect(others,
 
 
 @pytest.mark.long
-@settings(max_examples=200)
+@example_counts(in_ci=50, in_soaks=200)
 @given(st.text("+-x", min_size=1, max_size=6), st.integers(0, 2), st.randoms())
 def test_witnesses_reach_their_size_in_any_order_of_seals(seats, standby_count, random):
     view = view_of(seats, turn=9)

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 import trio
 from support.club import club, place_promptly, seated
+from support.repetition import repeated
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -58,7 +59,7 @@ async def pair_with_a_reseated_founder():
         yield cluster
 
 
-@pytest.mark.parametrize("be_away", [nap, pause, reboot])
+@pytest.mark.parametrize("be_away", repeated([nap, pause, reboot], in_ci=1))
 async def test_founder_that_was_never_demoted_can_change_the_witnesses_after_an_absence(be_away):
     async with club(2) as cluster:
         await be_away(cluster, LAPTOP)
@@ -76,14 +77,14 @@ async def test_founder_that_restarts_before_its_demotion_keeps_the_last_seat():
         assert await settled_seats(cluster) == [LAPTOP]
 
 
-@pytest.mark.parametrize("be_away", [nap, pause, reboot])
+@pytest.mark.parametrize("be_away", repeated([nap, pause, reboot], in_ci=1))
 async def test_sole_witness_that_was_away_yields_to_the_one_that_stayed(be_away):
     async with pair_with_a_reseated_founder() as cluster:
         await be_away(cluster, LAPTOP)
         assert await settled_seats(cluster) == [SERVER]
 
 
-@pytest.mark.parametrize("be_away", [nap, lose_wifi])
+@pytest.mark.parametrize("be_away", repeated([nap, lose_wifi], in_ci=1))
 async def test_last_seat_goes_to_the_witness_that_was_never_away(be_away):
     async with club(3) as cluster:
         await be_away(cluster, LAPTOP)
@@ -124,7 +125,7 @@ async def test_two_that_each_take_the_other_for_the_senior_do_not_oscillate():
         assert len(await settled_seats(cluster)) == 1
 
 
-@pytest.mark.parametrize(("seconds", "stops_clock"), [(600, True), (12, False)])
+@pytest.mark.parametrize(("seconds", "stops_clock"), repeated([(600, True), (12, False)], in_ci=1))
 async def test_two_that_have_slept_together_do_not_oscillate(seconds, stops_clock):
     async with pair_with_a_reseated_founder() as cluster:
         for _ in range(3):

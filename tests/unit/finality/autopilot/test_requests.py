@@ -4,6 +4,7 @@ import pytest
 import trio
 from support.club import club, seated
 from support.protocol_driver import key
+from support.repetition import soak_except
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -177,7 +178,8 @@ async def block_listing(cluster, nursery, outcomes):
     return receipt.order_id
 
 
-@pytest.mark.parametrize("seats", [1, 3])
+@pytest.mark.long
+@pytest.mark.parametrize("seats", soak_except([1, 3], 3))
 @pytest.mark.parametrize("meanwhile", ["nothing", "halt", "withdrawal"])
 async def test_blocked_listing_follows_the_cancel_unless_it_is_withdrawn(seats, meanwhile):
     async with club(seats + 1, witnesses=seats) as cluster, trio.open_nursery() as nursery:

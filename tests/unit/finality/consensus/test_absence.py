@@ -20,6 +20,7 @@ from support.absent_host import (
     until_final,
 )
 from support.hosted_laptops import crossing, open_laptops
+from support.repetition import repeated
 from support.scenario import events_of
 from support.virtual_time import virtual_time
 
@@ -72,7 +73,7 @@ def withhold(cluster, liar):
 # ---------------------------------------------------------------- fetching first
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", repeated(range(3), in_ci=1))
 def test_running_host_fetches_all_logs_of_a_new_link_before_it_seals(seed):
     cluster = group(6, seed=seed)
     members = range(1, 6)
@@ -137,7 +138,7 @@ def test_first_member_without_a_backlog_delays_the_lone_host_only_by_its_answer(
     assert sealed(cluster).time_ms > at(cluster.now - 0.1).timestamp() * 1_000
 
 
-@pytest.mark.parametrize("absence", ABSENCES)
+@pytest.mark.parametrize("absence", repeated(ABSENCES, in_ci=1))
 def test_member_that_trades_without_pause_does_not_prolong_the_wait(absence):
     cluster = group(link=NEAR)
 

@@ -154,7 +154,7 @@ def test_new_network_activates_upgrade_with_its_first_seal() -> None:
     assert kinds == [True, False]
 
 
-@pytest.mark.parametrize("adversary", repeated(range(4)))
+@pytest.mark.parametrize("adversary", repeated(range(4), in_ci=2))
 def test_plain_first_seal_is_refused(adversary: int) -> None:
     """It would end at a checkpoint, and the ledger would begin after its trade."""
     cluster = Cluster(GENESIS, peers=5, witnesses=4)
@@ -300,7 +300,7 @@ def test_failing_upgrade_seals_delay_only_a_few_other_seals() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("adversary", repeated(range(4)))
+@pytest.mark.parametrize("adversary", repeated(range(4), in_ci=2))
 def test_upgrade_completes_despite_a_proposal_with_a_false_digest(
     adversary: int,
 ) -> None:
@@ -366,7 +366,7 @@ def test_witnesses_without_totals_do_not_believe_one_witness() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "lacking", repeated([[*pair] for pair in combinations(range(4), 2)], in_ci=2)
+    "lacking", repeated([[*pair] for pair in combinations(range(4), 2)], in_ci=1)
 )
 def test_two_of_four_witnesses_suffice_to_keep_the_positions(lacking: list[int]) -> None:
     cluster = LateCluster()
@@ -377,7 +377,7 @@ def test_two_of_four_witnesses_suffice_to_keep_the_positions(lacking: list[int])
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("lacking", [[0, 1, 2], [1, 2, 3], [0, 1, 2, 3, 4]])
+@pytest.mark.parametrize("lacking", repeated([[0, 1, 2], [1, 2, 3], [0, 1, 2, 3, 4]], in_ci=1))
 def test_positions_restart_at_all_peers_if_a_quorum_lacks_them(lacking: list[int]) -> None:
     cluster = LateCluster()
     cluster.trade(3)
@@ -521,7 +521,7 @@ def test_catching_up_waits_five_seconds_for_missing_positions() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("index", [3, MEMBER])
+@pytest.mark.parametrize("index", repeated([3, MEMBER], in_ci=1))
 def test_upgrade_seal_corrects_a_peers_wrong_positions(index: int) -> None:
     cluster = LateCluster()
     falsify_positions(cluster.peers[index])
@@ -593,7 +593,7 @@ def test_repeated_chunk_cannot_stall_the_download_of_positions(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("steps", repeated(range(0, 130, 20), in_ci=2))
+@pytest.mark.parametrize("steps", repeated(range(0, 130, 20), in_ci=1))
 def test_power_loss_around_the_upgrade_seal_loses_nothing(steps: int) -> None:
     """All witnesses crash ``steps`` simulator events after the upgrade seal is first proposed.
     Witness 3 has wrong trade totals.

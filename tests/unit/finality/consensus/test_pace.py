@@ -3,7 +3,7 @@
 from statistics import median
 
 import pytest
-from support.repetition import distinct, repeated
+from support.repetition import distinct, repeated, soak_except
 from support.scenario import GENESIS, limit, trade
 
 import gossipbook as gb
@@ -49,7 +49,8 @@ def throttled(cluster):
     return sum(peer.statistics().gossip.throttled_requests for peer in cluster.peers)
 
 
-@pytest.mark.parametrize("count", repeated([1, 4]))
+@pytest.mark.long
+@pytest.mark.parametrize("count", soak_except([1, 4], 4))
 def test_orders_finalize_within_milliseconds_at_zero_latency(count):
     cluster = members(count, link=INSTANT, store_delay=(0, 0))
     assert place(cluster) <= 0.005

@@ -384,7 +384,11 @@ def test_view_with_faulty_witness_causes_no_deadlock(name: str) -> None:
             id="Byzantine witness leads no view, and the others restart",
             marks=pytest.mark.release,
         ),
-        pytest.param(Network(byzantine=1), id="Byzantine witness leads the first view"),
+        pytest.param(
+            Network(byzantine=1),
+            id="Byzantine witness leads the first view",
+            marks=pytest.mark.release,
+        ),
         pytest.param(
             Network(byzantine=2),
             id="Byzantine witness leads the second view",

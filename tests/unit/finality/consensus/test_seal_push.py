@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from oracles.judge import judge
 from support.lies import ORDER, Club
+from support.repetition import soak_except
 
 import gossipbook as gb
 from gossipbook.finality.consensus.messages import Seals
@@ -63,7 +64,7 @@ def test_order_is_final_everywhere_within_the_adapted_minimum_age_and_without_a_
     judge(club)
 
 
-@pytest.mark.parametrize("witnesses", [1, 4])
+@pytest.mark.parametrize("witnesses", soak_except([1, 4], 4))
 def test_members_forward_a_seal_only_to_its_author(witnesses):
     club = classroom(8, witnesses=witnesses)
     messages = recorded(club)

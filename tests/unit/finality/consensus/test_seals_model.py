@@ -46,7 +46,8 @@ UNSAFE = {
 }
 
 
-@pytest.mark.parametrize("name", distinct([*SAFE], in_ci=1))
+@pytest.mark.release
+@pytest.mark.parametrize("name", SAFE)
 def test_no_interleaving_repeats_a_lost_vote_or_loses_a_seal(name: str, tmp_path: Path) -> None:
     found = search(SAFE[name], tmp_path)
     assert found.violation == "nothing"

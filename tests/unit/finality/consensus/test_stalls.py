@@ -4,6 +4,7 @@ import pytest
 import trio
 from support.absent_host import group
 from support.homes import HOMES, group_of, key_of
+from support.repetition import soak_except
 from support.scenario import cluster_of, events_of, limit
 from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
@@ -140,7 +141,7 @@ def restarted_witness(witnesses):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("idle_s", [4.92, 4.94, 4.96, 4.99])
+@pytest.mark.parametrize("idle_s", soak_except([4.92, 4.94, 4.96, 4.99], 4.94, 4.99))
 def test_order_just_before_the_stall_timeout_after_a_restart_is_no_stall(idle_s):
     cluster = restarted_witness(witnesses=1)
     cluster.run_for(idle_s)

@@ -2,7 +2,7 @@
 
 import pytest
 from support.homes import group_of
-from support.repetition import repeated
+from support.repetition import soak_except
 from support.scenario import cluster_of, limit
 from support.virtual_time import virtual_time
 
@@ -28,8 +28,9 @@ def test_slow_witness_needed_for_quorum_extends_timeouts_up_to_limit():
     assert seal_timeouts(CONFIG, [3_600_000_000], 1).max_age_ms == 30_000
 
 
+@pytest.mark.long
 @virtual_time
-@pytest.mark.parametrize("round_trip_s", repeated([0.3, 1.1, 2.2, 4]))
+@pytest.mark.parametrize("round_trip_s", soak_except([0.3, 1.1, 2.2, 4], 1.1, 4))
 async def test_witnesses_with_high_latency_connect_and_finalize_seals(round_trip_s):
     async with group_of(["a", "b"], latency_s=round_trip_s / 2) as group:
         await group.start("a", alone=True)

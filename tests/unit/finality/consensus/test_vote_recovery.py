@@ -136,7 +136,7 @@ def test_witness_that_has_recovered_reports_to_the_next_one():
     club.peers[A].place(ORDER, deadline=5)
 
 
-@pytest.mark.parametrize("seed", repeated(range(6)))
+@pytest.mark.parametrize("seed", repeated(range(6), in_ci=2))
 def test_two_of_three_unanimous_witnesses_regain_complete_votes(seed):
     club = Club(3, witnesses=3, seed=seed)
     club.run_for(2)
@@ -346,7 +346,7 @@ def test_promoted_witness_does_not_judge_its_admission_by_the_corrected_clock():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 7))
+@pytest.mark.parametrize("seed", repeated(range(1, 7), in_ci=2))
 def test_recovered_witness_that_leaves_is_not_reported_to_lack_votes(seed):
     club = Club(3, witnesses=2, seed=seed, link=gb.Link(latency=(0.1, 0.13)))
     club.run_for(3)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from support.aged_stores import AgedMarket
+from support.repetition import repeated
 from support.tiny_windows import tiny_windows
 
 from gossipbook.finality.continuation import migration, packed_end
@@ -53,7 +54,7 @@ def encoded(network: migration.NextNetwork) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("checkpoint_every", [16, 16_384])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", repeated(SEEDS, in_ci=2))
 def test_packed_store_creates_the_same_network(tmp_path, seed, checkpoint_every):
     market = AgedMarket(seed, checkpoint_every=checkpoint_every)
     owner = market.authors[unforked(market)].author
@@ -66,7 +67,7 @@ def test_packed_store_creates_the_same_network(tmp_path, seed, checkpoint_every)
 
 
 @pytest.mark.parametrize("checkpoint_every", [16, 16_384])
-@pytest.mark.parametrize("seed", SEEDS[:6])
+@pytest.mark.parametrize("seed", repeated(SEEDS[:6], in_ci=1))
 def test_all_stores_with_further_logs_compute_the_same_network(tmp_path, seed, checkpoint_every):
     market = AgedMarket(seed, entry_count=120, checkpoint_every=checkpoint_every, further=6)
     made = set()
@@ -118,7 +119,7 @@ def test_checkpoint_follows_the_first_seal_from_the_same_length_on(tmp_path, spa
 
 
 @pytest.mark.parametrize("lacks", [0, 20])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", repeated(SEEDS, in_ci=2))
 def test_packed_store_follows_in_the_same_way_without_being_decoded(
     tmp_path, monkeypatch, seed, lacks
 ):

@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 import trio
+from support.repetition import repeated
 from support.scenario import GENESIS, limit
 from support.trio_peers import at_address, keypair, raw_connection, until
 from support.virtual_time import virtual_time
@@ -184,7 +185,7 @@ async def test_refused_key_keeps_waiting_for_its_admission():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("founder_count", [2, 3])
+@pytest.mark.parametrize("founder_count", repeated([2, 3], in_ci=1))
 async def test_refusals_of_one_plain_member_end_no_wait(founder_count):
     """The guest knows no address of the witness."""
     genesis = club(founder_count)

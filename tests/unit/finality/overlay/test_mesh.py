@@ -5,6 +5,7 @@ broadcast's author.
 from collections import Counter
 
 import pytest
+from support.repetition import soak_except
 from support.scenario import cluster_of, limit, trade
 
 import gossipbook as gb
@@ -43,7 +44,7 @@ def test_mesh_digest_depends_on_members_but_not_their_order():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("offline_count", [0, 1, 3])
+@pytest.mark.parametrize("offline_count", soak_except([0, 1, 3], 3))
 def test_each_witness_receives_entry_once_even_if_some_are_offline(offline_count):
     cluster = witnesses(10, link=NEAR)
     for index in range(10 - offline_count, 10):

@@ -133,6 +133,7 @@ def test_newcomer_leaves_an_old_checkpoint_that_only_trickles(kind):
 
 
 @pytest.mark.long
+@pytest.mark.release
 def test_trickle_of_seals_does_not_keep_other_links_from_being_asked():
     club = club_without_newcomer()
     for _ in range(160):

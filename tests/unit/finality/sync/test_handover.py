@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 from support.endings import ENDINGS, ended_by
+from support.repetition import soak_except
 from support.trio_peers import PeerTasks, at_address, keypair, until
 from support.virtual_time import run_in_virtual_time, virtual_time
 
@@ -130,7 +131,7 @@ async def test_witness_that_stops_later_has_its_confirmation_already(change, cap
 
 
 @pytest.mark.parametrize("pause_s", [0, 10])
-@pytest.mark.parametrize("latency_s", [0.005, 0.04])
+@pytest.mark.parametrize("latency_s", soak_except([0.005, 0.04], 0.04))
 @pytest.mark.parametrize(("witnesses", "change"), [(1, gb.Replace(ANN, BOB)), (2, gb.Remove(ANN))])
 @virtual_time
 async def test_successor_that_closes_the_link_confirms_the_handover(

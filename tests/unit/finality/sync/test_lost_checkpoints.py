@@ -6,6 +6,7 @@ import pytest
 import trio
 from oracles.durable_votes import DurableVotes
 from support.lies import ORDER, Club, trade_at
+from support.repetition import repeated
 from support.trio_peers import at_address, keypair, until
 from support.virtual_time import virtual_time
 
@@ -108,7 +109,7 @@ def lose_latest_checkpoint(club):
     return lost
 
 
-@pytest.mark.parametrize("witnesses", [1, 2])
+@pytest.mark.parametrize("witnesses", repeated([1, 2], in_ci=1))
 def test_witness_takes_older_checkpoint_and_votes_only_after_the_certified_seal(witnesses):
     club = watched_club(3, witnesses=witnesses)
     lost = lose_latest_checkpoint(club)

@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 import trio
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, sell
+from support.repetition import soak_except
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -143,7 +144,7 @@ def record_writes(cluster, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("skew_s", [0.6, 1, 29, 99])
+@pytest.mark.parametrize("skew_s", soak_except([0.6, 1, 29, 99], 0.6, 29))
 def test_trade_carries_over_if_its_peer_is_killed_as_it_shows_it(skew_s):
     """With less skew, the entry trades within the 200 ms for which received ones are batched."""
     cluster = skewed_pair(skew_s)
@@ -164,7 +165,7 @@ def test_trade_carries_over_if_its_peer_is_killed_as_it_shows_it(skew_s):
 
 @pytest.mark.long
 @pytest.mark.parametrize("tolerance_ms", [250, 1_000])
-@pytest.mark.parametrize("gap_s", [0.01, 0.1, 0.21, 0.3])
+@pytest.mark.parametrize("gap_s", soak_except([0.01, 0.1, 0.21, 0.3], 0.01, 0.21))
 def test_store_covers_every_shown_trade_of_a_series_at_all_times(gap_s, tolerance_ms):
     cluster = skewed_pair(4, settings=gb.ReplicaSettings(tolerance_ms=tolerance_ms))
     peer, shown = cluster.peers[0], 0
@@ -214,7 +215,7 @@ def test_only_a_release_costs_an_idle_peer_a_write(skew_s, count, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("skew_s", [0.3, 1])
+@pytest.mark.parametrize("skew_s", soak_except([0.3, 1], 1))
 def test_busy_peer_stores_the_clock_with_its_five_batches_per_second(skew_s, monkeypatch):
     cluster = skewed_pair(skew_s)
     writes = record_writes(cluster, monkeypatch)

@@ -4,10 +4,11 @@ from unittest.mock import patch
 
 import pytest
 import trio
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 from support.lies import Club
 from support.protocol_driver import Peer, key
+from support.repetition import example_counts, soak_except
 from support.scenario import cluster_of, events_of, limit
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
@@ -146,7 +147,8 @@ def test_peer_that_followed_a_fast_partner_waits_when_a_third_clock_takes_the_ti
     assert lag_of_next_entry_s(cluster, 0) < 0
 
 
-@pytest.mark.parametrize("by_s", [24 * HOURS, 90, -90])
+@pytest.mark.long
+@pytest.mark.parametrize("by_s", soak_except([24 * HOURS, 90, -90], 90, -90))
 def test_outvoted_sole_witness_seals_nothing_until_its_clock_is_set(by_s):
     cluster = synchronized([0] * 4, witnesses=1)
     host = cluster.peers[0]
@@ -315,7 +317,7 @@ def test_guest_that_followed_a_fast_host_signs_after_she_has_left():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("peers", [2, 3])
+@pytest.mark.parametrize("peers", soak_except([2, 3], 3))
 def test_members_keep_the_time_of_an_absent_witness_for_ten_minutes(peers):
     cluster = synchronized([-9, 0, 0][:peers], CHAIN[: peers - 1], witnesses=1)
     cluster.leave(0)
@@ -590,7 +592,7 @@ def read_often(cluster, *, every_s, for_s):
 
 
 @pytest.mark.long
-@settings(max_examples=6, deadline=None)
+@example_counts(in_ci=3, in_soaks=6)
 @given(
     coarse=st.sets(st.integers(0, 2), min_size=1),
     witnesses=st.sampled_from((0, 1, 3)),

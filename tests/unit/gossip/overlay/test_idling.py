@@ -90,7 +90,7 @@ def test_resting_link_is_neither_stale_nor_congested():
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("latency_s", "has_load", "within_s"),
-    [(0.01, False, 15), (0.01, True, 5), (0.45, False, 15), (0.45, True, 7)],
+    repeated([(0.01, False, 15), (0.01, True, 5), (0.45, False, 15), (0.45, True, 7)], in_ci=2),
 )
 def test_dead_link_is_closed_in_time_after_a_long_rest(seed, latency_s, has_load, within_s):
     cluster = idle_star(peers=2, seed=seed, link=gb.Link(latency=(latency_s, latency_s)))

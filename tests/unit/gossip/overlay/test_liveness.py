@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.protocol_driver import Peer, outputs_of
-from support.repetition import repeated
+from support.repetition import example_counts, repeated
 
 import gossipbook as gb
 from gossipbook.finality.messages import decode_message
@@ -158,6 +158,7 @@ def test_receiver_of_a_stream_speaks_up_since_the_senders_pings_may_be_queued():
     assert max(map(int.__sub__, times_us[1:], times_us)) <= 3 * SECOND
 
 
+@example_counts(in_ci=30, in_soaks=100)
 @given(st.lists(st.sampled_from([0, 30_000, SECOND, 86_400 * SECOND]), min_size=1, max_size=20))
 @pytest.mark.long
 def test_dead_link_gets_all_its_pings_and_then_closes_however_late_the_timers_are(lateness_us):
@@ -314,7 +315,7 @@ def trading_network(seed, **options):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", repeated(range(8), in_ci=2))
+@pytest.mark.parametrize("seed", repeated(range(8), in_ci=1))
 def test_guest_dials_another_witness_before_the_link_to_a_dead_one_closes(seed):
     config = GossipConfig(link_target=1, links_dialled=1, renew_us=10**12)
     options = {"dialable": range(4), "advertise": False, "config": config}

@@ -152,7 +152,7 @@ def test_late_answers_leave_four_outbound_links():
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", repeated(range(10), in_ci=1))
-@pytest.mark.parametrize("witnesses", [0, 1])
+@pytest.mark.parametrize("witnesses", repeated([0, 1], in_ci=1))
 def test_survivors_of_a_mass_failure_soon_have_an_order_and_the_usual_links(seed, witnesses):
     cluster = gb.sim.Cluster(GENESIS, peers=50, seed=seed, witnesses=witnesses, track_arrivals=True)
     cluster.run_for(4)

@@ -51,6 +51,7 @@ async def test_wait_ends_although_the_only_visitor_has_left():
         assert 42 < await seconds_to_submit(ann) < 44
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_waited_before", distinct([False, True], in_ci=1))
 @virtual_time
 async def test_wait_without_a_limit_lasts_until_the_log_returns(has_waited_before, caplog):

@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 import trio
 from support.protocol_driver import key
+from support.repetition import repeated
 from support.shop import ANN, BOB, ORDER, VISITOR, Shop, seconds_to_submit
 from support.users_store import PickledStore
 from support.virtual_time import virtual_time
@@ -58,7 +59,7 @@ async def test_store_stays_lost_although_it_has_gathered_addresses(store, terms,
 
 
 @pytest.mark.parametrize(("terms", "wait_s"), [({}, 44), (LISTED, 6)], ids=["open", "listed"])
-@pytest.mark.parametrize("run_s", [0.7, 2.5])
+@pytest.mark.parametrize("run_s", repeated([0.7, 2.5], in_ci=1))
 @virtual_time
 async def test_runs_of_any_length_add_up(terms, wait_s, run_s):
     shop, store = Shop(**terms), gb.MemoryStore()

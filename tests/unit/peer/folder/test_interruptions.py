@@ -57,11 +57,11 @@ async def resume_all(directory, *invitation):
 
 
 def every_way(*, stride):
-    """Parametrize a test by interruption. CI cancels only after every ``stride`` steps."""
+    """Parametrize a test by interruption. CI only cancels, after every ``stride`` steps."""
     return pytest.mark.parametrize(
         "interrupt",
         [
-            pytest.param(kill_everywhere, id="kill"),
+            pytest.param(kill_everywhere, id="kill", marks=pytest.mark.release),
             pytest.param(partial(cancel_everywhere, stride=stride), id="cancel"),
             pytest.param(
                 partial(cancel_everywhere, stride=1), id="each step", marks=pytest.mark.soak

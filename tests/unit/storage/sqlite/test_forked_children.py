@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.repetition import distinct
 from support.store_files import opened
 from support.store_ledgers import block, blocks_in
 
@@ -78,7 +79,7 @@ except StoreError as error:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("cleanup", ["pass", "del file", "file.close()"])
+@pytest.mark.parametrize("cleanup", distinct(["pass", "del file", "file.close()"], in_ci=1))
 def test_exiting_child_leaves_lock_and_write_ahead_log_alone(tmp_path: Path, cleanup: str) -> None:
     with start(CHILD_EXITS.format(cleanup=cleanup), tmp_path / "peer.db") as parent:
         assert parent.wait() == -9

@@ -4,9 +4,10 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.geneses import with_witness_terms
+from support.repetition import example_counts
 from support.scenario import limit
 
 import gossipbook as gb
@@ -74,7 +75,7 @@ changes = st.sampled_from([None, {"price": 5}, {"quantity": 3}, {"reduce_by": 2}
 
 
 @pytest.mark.long
-@settings(max_examples=40)
+@example_counts(in_ci=10, in_soaks=40)
 @given(
     self_trade=st.sampled_from(["allow", "allow", "cancel-both", "cancel-resting"]),
     phases=st.tuples(batches, batches, batches, batches),

@@ -3,9 +3,10 @@
 from types import SimpleNamespace
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import GENESIS, TestAuthor, at, buy, sell
+from support.repetition import example_counts
 
 from gossipbook.book.payload import Cancellation, Replacement, decode_calls, encode_payload
 from gossipbook.finality.continuation import inheriting
@@ -238,7 +239,7 @@ prefixes = st.tuples(*[st.integers(0, 5)] * 3)
 
 
 @pytest.mark.long
-@settings(max_examples=150)
+@example_counts(in_ci=40, in_soaks=150)
 @given(
     steps=st.lists(st.tuples(st.integers(0, 2), st.none() | st.integers(0, 9)), max_size=12),
     included=prefixes,

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 from reference.merging import merge, terms_of
+from support.repetition import example_counts
 from support.trio_peers import keypair
 
 import gossipbook as gb
@@ -37,6 +38,7 @@ def related_markets(draw, count):
 
 
 @pytest.mark.long
+@example_counts(in_ci=30, in_soaks=100)
 @given(related_markets(3))
 def test_change_applies_to_another_revision_as_a_three_way_merge_does(markets):
     base, ours, theirs = markets
@@ -49,6 +51,7 @@ def test_change_applies_to_another_revision_as_a_three_way_merge_does(markets):
 
 
 @pytest.mark.long
+@example_counts(in_ci=30, in_soaks=100)
 @given(related_markets(2))
 def test_listing_of_a_change_yields_the_same_market(markets):
     base, ours = markets
