@@ -18,8 +18,6 @@ STORIES = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "name", release_except(STORIES, "two witnesses", "the other one needs state sync")
-)
+@pytest.mark.parametrize("name", release_except(STORIES, "two witnesses"))
 def test_witnesses_fetch_the_final_seals_before_they_vote(name):
     play(STORIES[name])

@@ -295,6 +295,7 @@ async def test_recovered_store_signs_no_marker_over_an_order_that_the_witness_la
         assert result(ann) == {"bob": 3, "cat": -3}
 
 
+@pytest.mark.long
 async def test_old_copy_that_is_found_stale_signs_no_marker():
     club = await founded()
     old_copy = deepcopy(club.stores["bob"])
@@ -309,6 +310,7 @@ async def test_old_copy_that_is_found_stale_signs_no_marker():
         assert not ann.proofs()
 
 
+@pytest.mark.long
 async def test_recovery_is_remembered_until_a_patient_market_is_listed():
     club = await founded(patient=False)
     await lose_store_after_ordering_at_cat(club)
@@ -322,6 +324,7 @@ async def test_recovery_is_remembered_until_a_patient_market_is_listed():
         assert not ann.proofs()
 
 
+@pytest.mark.long
 async def test_recovered_store_signs_markers_again_once_its_user_has_signed():
     club = await founded()
     await lose_store_after_ordering_at_cat(club)

@@ -73,7 +73,7 @@ def test_name_holds_once_two_of_four_witnesses_approve():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("checkpoint_every", repeated([24, 1, 2, 8, 9]))
+@pytest.mark.parametrize("checkpoint_every", repeated([24, 1, 2, 8, 9], in_ci=2))
 def test_newcomer_to_an_idle_network_gets_the_roster(checkpoint_every):
     cluster = network(checkpoint_every=checkpoint_every)
     approve(cluster, [0, 1], gb.Name(cluster.peers[4].peer_id, "erin"))
