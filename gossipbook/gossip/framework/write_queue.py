@@ -40,6 +40,7 @@ class WriteQueue(Component):
         """Whether the latest write failed. Writes are retried until one succeeds."""
         self.clock = StoredClock(context.replica)
         self._unsaved: list[Write] = []
+        self._waiting: list[Write] = []  # for any other write
         self._callbacks: list[Callable[[], None]] = []  # to run once `_unsaved` is durable
         self._callbacks_by_token: dict[int, list[Callable[[], None]]] = {}
         self._in_flight: dict[int, Write] = {}
@@ -67,6 +68,14 @@ class WriteQueue(Component):
         self._unsaved.append(write)
         self._outbox.after("persist", self._config.persist_us)
 
+    def add_to_next_write(self, write: Write) -> None:
+        """Persist ``write`` no later than anything else, but not for its own sake."""
+        self._waiting.append(write)
+
+    def _queue_waiting(self) -> None:
+        self._unsaved += self._waiting
+        self._waiting = []
+
     def add_peer(self, peer_id: PeerId, address: Address) -> None:
         self._unsaved.append(Write(peers={peer_id: address}))
         self._outbox.after("persist", self._config.persist_us)
@@ -78,6 +87,8 @@ class WriteQueue(Component):
         """
         if not (self._unsaved or is_probe):
             return
+        if self._waiting:
+            self._queue_waiting()
         unsaved, self._unsaved = Write.merged(self._unsaved or [Write()]), []
         logs = self._replica.logs
         current = [
@@ -140,6 +151,8 @@ class WriteQueue(Component):
 
     def save_own(self, write: Write) -> None:
         """Write one of our own entries, after everything that is already queued."""
+        if self._waiting:
+            self._queue_waiting()
         self.save()
         self.clock.record(write.clock_high_water)
         self.own_token = self._outbox.next_token()

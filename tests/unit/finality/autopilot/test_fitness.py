@@ -40,7 +40,7 @@ async def test_returning_volunteer_does_not_let_a_full_disk_stall_the_market(dia
 
 async def test_idle_standby_writes_nothing(monkeypatch):
     async with club(2) as cluster:
-        queue = cluster.peers[1].running._write_queue
+        queue = cluster.peers[1].running.write_queue
         monkeypatch.setattr(queue, "saved", Mock(wraps=queue.saved))
         await trio.sleep(200)
         assert not queue.saved.called

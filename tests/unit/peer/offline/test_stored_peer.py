@@ -70,7 +70,7 @@ def test_restarted_peer_restores_sealed_fork_branch() -> None:
     assert [entry.id for entry in protocol.replica.merged_entries()] == ids
     now = Instant(0, START_MS * 1_000 + 60_000_000)
     written = [output for output in protocol.start(now) if isinstance(output, Persist)]
-    assert protocol._write_queue._unsaved == [] == written, "stored data must not be rewritten"
+    assert protocol.write_queue._unsaved == [] == written, "stored data must not be rewritten"
 
 
 @pytest.mark.parametrize("votes", [0, 2])
