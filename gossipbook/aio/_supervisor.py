@@ -15,7 +15,7 @@ import trio
 from gossipbook.errors import PeerClosed, WriteUndecided
 from gossipbook.identity import short
 from gossipbook.peer import peer as on_trio
-from gossipbook.peer.opening import is_stop
+from gossipbook.peer.running import is_stop
 
 log = logging.getLogger("gossipbook.peer")
 

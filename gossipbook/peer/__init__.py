@@ -2,7 +2,7 @@
 
 Modules, in reading order::
 
-    the public API              opening.py, peer.py, open_peers.py
+    the public API              opening.py, running.py, peer.py, open_peers.py
     the protocol, and reads     core/
     inputs in, outputs out      driver.py, submissions.py
     the driver's network tasks  dialer.py, connections.py

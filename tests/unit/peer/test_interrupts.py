@@ -54,7 +54,11 @@ def lines_that_fail(run, lines):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "paths", [("peer/opening", "util/contexts"), pytest.param(("peer",), marks=pytest.mark.release)]
+    "paths",
+    [
+        ("peer/opening", "peer/running", "util/contexts"),
+        pytest.param(("peer",), marks=pytest.mark.release),
+    ],
 )
 def test_ctrl_c_at_any_line_is_a_plain_interrupt_that_ends_the_program(paths):
     assert lines_that_fail(in_memory, lines_of(in_memory, *paths)) == {}
@@ -83,7 +87,7 @@ def test_ctrl_c_with_a_real_store_and_transport_leaves_the_store_unlocked(tmp_pa
         finally:
             unlock(lock(store))
 
-    paths = "peer/opening", "peer/built_in", "peer/driver", "transport/tls", "storage/sqlite/store"
+    paths = "peer/opening", "peer/running", "peer/driver", "transport/tls", "storage/sqlite/store"
     assert lines_that_fail(run, lines_of(run, *paths)[::-stride]) == {}
 
 
