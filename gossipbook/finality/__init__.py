@@ -5,7 +5,7 @@ results of the orders in it. The rest follows from that: checkpoints replace the
 members and markets change by sealed approvals. ``docs/design/consensus.md`` has the design.
 
 A peer without witnesses imports nothing from here, and nothing here does I/O. ``replica``,
-``overlay`` and ``signing`` extend the market's packages of the same names.
+``gossip``, ``overlay`` and ``signing`` extend the market's packages of the same names.
 
 Modules, in reading order::
 
@@ -13,6 +13,7 @@ Modules, in reading order::
     sealed history                    replica/
     agreeing on the next seal         consensus/
     checkpoints and the ledger        sync/
+    entries that await their seals    gossip/
     links to the witnesses            overlay/
     members that we do not know yet   probation.py
     signing with witnesses            signing/

@@ -67,7 +67,7 @@ sleeps and pauses.
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Component, Context
@@ -75,6 +75,7 @@ from gossipbook.gossip.framework.events import CaughtUp, FellBehind
 from gossipbook.gossip.freshness import Freshness
 from gossipbook.gossip.overlay.flow_control import round_trip_us, slowest_round_trip_us, timeout_us
 from gossipbook.gossip.overlay.link import Link, PerLink
+from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.status_flags import MAX_FETCH_DISTANCE
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.identity import PeerId
@@ -108,6 +109,10 @@ class Obstacle(NamedTuple):
     applies: Callable[[], bool]
     reason: str | None = None
     """If there is one, the condition also makes a caught-up peer fall behind."""
+
+
+NewFreshness: TypeAlias = Callable[[Context, Peering, bool], Freshness]
+"""A constructor like that of ``Freshness``."""
 
 
 class LinkPhase(Enum):
@@ -177,7 +182,15 @@ class _Backlog:
 class CatchUp(Component):
     """Tracks what each linked peer holds that we lack, and decides when this peer has caught up."""
 
-    def __init__(self, context: Context, gossip: Gossip, own: OwnLog) -> None:
+    def __init__(
+        self,
+        context: Context,
+        gossip: Gossip,
+        own: OwnLog,
+        *,
+        new_freshness: NewFreshness,
+        obstacles: Iterable[Obstacle],
+    ) -> None:
         super().__init__(context)
         self._apply_scheduler = gossip.apply_scheduler
         self._peering = peering = gossip.peering
@@ -186,18 +199,18 @@ class CatchUp(Component):
         self._fetching = gossip.fetching
         self._anti_entropy = gossip.anti_entropy
         self._own = own
-        self.obstacles = [Obstacle(lambda: not own.guard.is_confirmed, LACKS_OWN_LOG)]
-        """What this peer awaits besides its links' backlogs. Finality adds to the list."""
+        self._obstacles = Obstacle(lambda: not own.guard.is_confirmed, LACKS_OWN_LOG), *obstacles
+        """What this peer awaits besides its links' backlogs."""
         self._checked_us = 0
         self._refill_count = 0
         self._complete_us: int | None = None  # since when only the books are behind
         self._refresh_us: int | None = None  # when the running refresh began
         self._resumed_us = 0  # the end of the latest sleep or pause
-        is_alone = own.guard.is_confirmed and not peering.is_cut_off  # it needs only its own log
-        self.freshness = Freshness(context, peering, is_caught_up=is_alone and self._has_own_log)
+        awaits_nobody = own.guard.is_confirmed and not peering.is_cut_off
+        self.freshness = new_freshness(context, peering, awaits_nobody and self._has_own_log)
         self.answered_callbacks: list[Callable[[], None]] = []
         """Called when a refresh has finished that a sleep or pause had interrupted."""
-        self._lacks_only_own_log = is_alone and not self.freshness.is_caught_up
+        self._lacks_only_own_log = awaits_nobody and not self.freshness.is_caught_up
         self._defaults_us: dict[PeerId, list[int]] = {}  # the times of each peer's latest defaults
         self._backlogs = PerLink(lambda link: self._new_backlog(link, link.opened_us))
         self._outbox.add_timer("catch up", self._check_caught_up)
@@ -259,7 +272,8 @@ class CatchUp(Component):
         """
         if self._peering.has_left:
             return
-        if self._access.is_catching_up is self.freshness.is_caught_up:  # it has changed
+        was_caught_up = not self._access.is_catching_up
+        if was_caught_up != self.freshness.is_caught_up:
             self._access.set_caught_up(self.freshness.is_caught_up)
         if not self.freshness.is_caught_up:
             for link in self._peering.links.values():
@@ -278,7 +292,7 @@ class CatchUp(Component):
         elif self._needs_link:
             self._fall_behind("no link is left")
         else:
-            for applies, reason in self.obstacles:
+            for applies, reason in self._obstacles:
                 if reason is not None and applies():
                     self._fall_behind(reason)
                     return
@@ -322,7 +336,7 @@ class CatchUp(Component):
             self._drop_withdrawn_claims(pending)
             self._update_until_one_has_delivered(self._peering.member_links())
             has_everything = any(map(self._has_delivered, self._peering.member_links()))
-        is_waiting = is_dialling or any(obstacle.applies() for obstacle in self.obstacles)
+        is_waiting = is_dialling or any(obstacle.applies() for obstacle in self._obstacles)
         is_clock_slow = self._holds_due(self._outbox.clock.skew_us)
         if has_everything and self._has_own_log and not (is_waiting or is_clock_slow):
             if pending:  # a link that has timed out must not hold up the replay either

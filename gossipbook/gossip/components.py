@@ -1,6 +1,6 @@
 """The components that keep a peer's links, and spread all entries over them."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from gossipbook.gossip.anti_entropy import AntiEntropy
@@ -12,7 +12,8 @@ from gossipbook.gossip.forks import Forks
 from gossipbook.gossip.framework import interface
 from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.gossip.framework.write_queue import CoveringClock, StoredClock, WriteQueue
+from gossipbook.gossip.head_pacing import SealProgress
 from gossipbook.gossip.overlay.dialling import Dialling
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.policy import Policy
@@ -38,7 +39,15 @@ class Gossip:
 
     Components register callbacks with ``Peering`` and ``Pings`` when they are constructed, so the
     order of construction determines the order of some outputs.
+
+    With witnesses, a subclass names other classes for some (``finality/gossip/components.py``).
     """
+
+    _clock_class: type[StoredClock] = CoveringClock
+    _scheduler_class = ApplyScheduler
+    _targets_class = Targets
+    _push_class = PushGossip
+    _divergences_class = Divergences
 
     def __init__(
         self,
@@ -47,16 +56,16 @@ class Gossip:
         bootstrap: Iterable[interface.Address],
         transport: TransportTraits,
         policy: Policy,
-        targets_class: type[Targets],
         choose_targets: ChooseTargets | None,
+        progress: Callable[[], SealProgress] = SealProgress,
     ) -> None:
-        self.write_queue = WriteQueue(context)
-        self.apply_scheduler = ApplyScheduler(context, write_queue=self.write_queue)
+        self.write_queue = WriteQueue(context, self._clock_class(context.replica))
+        self.apply_scheduler = self._scheduler_class(context, write_queue=self.write_queue)
         self._build_overlay(context, transport, policy)
         for address in bootstrap:
             self.peering.address_book.add_bootstrap(address)
-        self._build_push(context, targets_class, choose_targets)
-        self._build_anti_entropy(context)
+        self._build_push(context, choose_targets)
+        self._build_anti_entropy(context, progress)
 
     def _build_overlay(self, context: Context, transport: TransportTraits, policy: Policy) -> None:
         self.access = policy.access
@@ -76,9 +85,7 @@ class Gossip:
         self.dialling = Dialling(context, peering=self.peering)
         self.published = Published(context, peering=self.peering)
 
-    def _build_push(
-        self, context: Context, targets_class: type[Targets], choose_targets: ChooseTargets | None
-    ) -> None:
+    def _build_push(self, context: Context, choose_targets: ChooseTargets | None) -> None:
         self.fetching = Fetching(context, peering=self.peering, pings=self.pings)
         self.forks = Forks(
             context,
@@ -92,14 +99,14 @@ class Gossip:
             peering=self.peering,
             fetching=self.fetching,
         )
-        targets = targets_class(
+        targets = self._targets_class(
             context,
             peering=self.peering,
             pings=self.pings,
             fetching=self.fetching,
             choose_targets=choose_targets,
         )
-        self.push = PushGossip(
+        self.push = self._push_class(
             context,
             write_queue=self.write_queue,
             apply_scheduler=self.apply_scheduler,
@@ -111,8 +118,8 @@ class Gossip:
             targets=targets,
         )
 
-    def _build_anti_entropy(self, context: Context) -> None:
-        self.divergences = Divergences(context)
+    def _build_anti_entropy(self, context: Context, progress: Callable[[], SealProgress]) -> None:
+        self.divergences = self._divergences_class(context)
         self.anti_entropy = AntiEntropy(
             context,
             apply_scheduler=self.apply_scheduler,
@@ -121,6 +128,7 @@ class Gossip:
             forks=self.forks,
             push=self.push,
             divergences=self.divergences,
+            progress=progress,
         )
         self.departure = Departure(
             context,

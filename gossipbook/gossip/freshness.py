@@ -22,7 +22,7 @@ BEFORE_START_US = -1
 class Freshness(Component):
     """Answers whether this peer holds what its links held at a given time."""
 
-    def __init__(self, context: Context, peering: Peering, *, is_caught_up: bool) -> None:
+    def __init__(self, context: Context, peering: Peering, is_caught_up: bool) -> None:
         super().__init__(context)
         self._peering = peering
         self.is_caught_up = is_caught_up

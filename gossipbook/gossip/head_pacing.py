@@ -24,6 +24,7 @@ Heads are in transit until a later ping is answered, and at most for their time 
 A download that never ends only makes exchanges rare, so a liar cannot stop those of an honest link.
 """
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -40,6 +41,17 @@ SMALL_BATCH_HEADS = SMALL_FRAME_BYTES // HEAD_BYTES
 
 HOLD_US_PER_HEAD = 8 * transit_us(HEAD_BYTES)
 """The longest hold of exchanges, which leaves heads an eighth of the slowest line."""
+
+
+class SealProgress(NamedTuple):
+    """How far this peer has come with finality. Without witnesses, it keeps the defaults."""
+
+    view: int = 0
+    """The consensus view in which it votes on the next seal."""
+    certified: int = 0
+    """The checkpoint up to which all its checkpoints are certified."""
+    checkpoints: Sequence[int] = (0,)
+    """The numbers of its retained checkpoints, oldest first."""
 
 
 class _Batch(NamedTuple):
@@ -68,15 +80,23 @@ class _Traffic:
 class HeadPacing(Component):
     """Decides when a link may carry heads."""
 
-    def __init__(self, context: Context, *, fetching: Fetching, pings: Pings) -> None:
+    def __init__(
+        self,
+        context: Context,
+        *,
+        fetching: Fetching,
+        pings: Pings,
+        progress: Callable[[], SealProgress],
+    ) -> None:
         super().__init__(context)
         self._fetching = fetching
         self._pings = pings
+        self._progress = progress
         self._traffic = PerLink(lambda _: _Traffic(compared_checkpoint=self._latest_checkpoint))
 
     @property
     def _latest_checkpoint(self) -> int:
-        return self._replica.checkpoints[-1].number
+        return self._progress().checkpoints[-1]
 
     def allow_comparison(self, link: Link) -> bool:
         """Admit a periodic comparison. One passes after each checkpoint in any case: a link that
@@ -90,8 +110,8 @@ class HeadPacing(Component):
 
     def allow_answer(self, link: Link, seal_number: int) -> bool:
         """Admit the exchange that follows a comparison, in which the link has named this seal."""
-        last_interval = self._replica.checkpoints[-2:]
-        return self.allow_exchange(link, is_far_behind=seal_number < last_interval[0].number)
+        last_interval = self._progress().checkpoints[-2:]
+        return self.allow_exchange(link, is_far_behind=seal_number < last_interval[0])
 
     def allow_exchange(self, link: Link, *, is_far_behind: bool = False) -> bool:
         """Admit a message that leads to an exchange of heads. Return False to hold it back."""

@@ -14,13 +14,14 @@ highest to lowest::
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from gossipbook.gossip.catch_up import CatchUp
+from gossipbook.gossip.catch_up import CatchUp, NewFreshness, Obstacle
 from gossipbook.gossip.codec import MARKET_CODEC, Codec
 from gossipbook.gossip.components import Gossip, TransportTraits
 from gossipbook.gossip.framework import interface
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.outbox import Outbox
+from gossipbook.gossip.freshness import Freshness
 from gossipbook.gossip.names import NameExchange
 from gossipbook.gossip.overlay.policy import Policy
 from gossipbook.gossip.signing.components import Signing
@@ -29,7 +30,7 @@ from gossipbook.gossip.signing.first_state import (
     examine,
 )
 from gossipbook.gossip.signing.pens import Pens
-from gossipbook.gossip.targets import ChooseTargets, Targets
+from gossipbook.gossip.targets import ChooseTargets
 from gossipbook.identity import Keypair
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.recovery_mark import addresses_in
@@ -63,21 +64,24 @@ class Setup:
 
 
 class Components:
-    """The subsystems of one peer's market."""
+    """The subsystems of one peer's market.
+
+    Finality makes all its changes through the arguments, and replaces no attribute afterwards. So a
+    constructor shows what can differ. The defaults are those of equal peers.
+    """
 
     def __init__(
-        self, setup: Setup, context: Context, policy: Policy, targets_class: type[Targets]
+        self,
+        setup: Setup,
+        context: Context,
+        gossip: Gossip,
+        *,
+        new_freshness: NewFreshness = Freshness,
+        catch_up_obstacles: Iterable[Obstacle] = (),
     ) -> None:
         own_id, replica, stored = context.own_id, context.replica, setup.stored
         self.context = context
-        self.gossip = gossip = Gossip(
-            context,
-            bootstrap=setup.bootstrap,
-            transport=setup.transport,
-            policy=policy,
-            targets_class=targets_class,
-            choose_targets=setup.choose_targets,
-        )
+        self.gossip = gossip
         gossip.write_queue.clock.record(stored.clock_high_water)
         gossip.peering.exchange.stored.restore(addresses_in(stored.peers))
         self.names = NameExchange(
@@ -90,10 +94,23 @@ class Components:
             context, gossip, findings, stored=stored, keypair=setup.keypair, pens=setup.pens
         )
 
-        self.catch_up = CatchUp(context, gossip, self.signing.own)
+        self.catch_up = CatchUp(
+            context,
+            gossip,
+            self.signing.own,
+            new_freshness=new_freshness,
+            obstacles=catch_up_obstacles,
+        )
         self.signing.redial_wait.end_callbacks.append(self.catch_up.schedule_check)
 
     @classmethod
     def of_equal_peers(cls, setup: Setup) -> Components:
         context = setup.context(MARKET_CODEC)
-        return cls(setup, context, Policy(context), Targets)
+        gossip = Gossip(
+            context,
+            bootstrap=setup.bootstrap,
+            transport=setup.transport,
+            policy=Policy(context),
+            choose_targets=setup.choose_targets,
+        )
+        return cls(setup, context, gossip)

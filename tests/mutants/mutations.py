@@ -23,8 +23,8 @@ import gossipbook
 SOURCE = Path(gossipbook.__file__).parent
 PACKAGES = (
     *("log", "book", "replica", "gossip", "peer"),
-    *(f"finality/{name}" for name in ("replica", "overlay", "signing", "approvals")),
-    *(f"finality/{name}" for name in ("sync", "consensus")),
+    *(f"finality/{name}" for name in ("replica", "gossip", "overlay", "signing")),
+    *(f"finality/{name}" for name in ("approvals", "sync", "consensus")),
 )
 
 

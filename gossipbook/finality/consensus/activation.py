@@ -21,8 +21,8 @@ accepted (``voting.py``), so a stored vote for a lower level, or for a plain sea
 
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.consensus.voting import VotingState
+from gossipbook.finality.gossip.tail import TailScheduler
 from gossipbook.finality.sync.totals_download import TotalsDownload
-from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.framework.component import Context
 from gossipbook.log.seal import ACCEPT, LEVEL, Seal, UpgradeSeal
 from gossipbook.replica.trade_sums import TradeTotals, digest_of
@@ -41,7 +41,7 @@ class Activation(FinalityComponent):
     """One witness's rules for upgrade seals."""
 
     def __init__(
-        self, context: Context, *, apply_scheduler: ApplyScheduler, totals_download: TotalsDownload
+        self, context: Context, *, apply_scheduler: TailScheduler, totals_download: TotalsDownload
     ) -> None:
         super().__init__(context)
         self._apply_scheduler = apply_scheduler

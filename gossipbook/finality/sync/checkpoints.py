@@ -41,7 +41,7 @@ from gossipbook.gossip.framework.write_queue import WriteQueue
 from gossipbook.gossip.overlay.link import Link, PerLink
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.identity import Keypair, PeerId
-from gossipbook.log.seal import STATE, SealId, Vote, pack_votes, unpack_votes, votes_needed
+from gossipbook.log.seal import FINAL, STATE, SealId, Vote, pack_votes, unpack_votes, votes_needed
 from gossipbook.replica.checkpoint import (
     Checkpoint,
     CheckpointCertificate,
@@ -104,6 +104,8 @@ class Checkpoints(FinalityComponent):
     ) -> None:
         super().__init__(context)
         self._write_queue = write_queue
+        self._saved_finals: list[Vote] = []  # of the latest durable write that had any
+        write_queue.saved_callbacks.append(self._note_finals)
         self._peering = peering
         self._access = access
         self._keypair = keypair
@@ -136,6 +138,10 @@ class Checkpoints(FinalityComponent):
         self.latest_of = PerLink(lambda _: 0)
         """The number of the checkpoint up to which all the remote peer's checkpoints are certified.
         """
+
+    def _note_finals(self, write: Write) -> None:
+        if write.votes and (finals := [vote for vote in write.votes if vote.kind == FINAL]):
+            self._saved_finals = finals
 
     def restore(self, stored: StoredState) -> None:
         genesis = self._replica.genesis
@@ -290,7 +296,7 @@ class Checkpoints(FinalityComponent):
         """
         if number > max(self._saved_seal, self._saving_seal):
             seals = self._replica.seals
-            if seals and self._write_queue.has_just_saved(seals[-1].certificate):
+            if seals and all(vote in self._saved_finals for vote in seals[-1].certificate):
                 self._saved_seal = self._replica.sealed.number
             else:
                 self._saving_seal = self._replica.sealed.number

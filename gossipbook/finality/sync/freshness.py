@@ -12,7 +12,6 @@ There are two questions, because a sole witness has the latest seals without ask
 from collections.abc import Callable
 
 from gossipbook.finality.component import FinalityComponent
-from gossipbook.finality.signing.vote_record import VoteRecord
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.freshness import BEFORE_START_US, Freshness
 from gossipbook.gossip.overlay.peering import Peering
@@ -25,13 +24,13 @@ class SealFreshness(Freshness, FinalityComponent):
         self,
         context: Context,
         peering: Peering,
-        *,
         is_caught_up: bool,
-        record: VoteRecord,
+        *,
+        is_recovering_alone: Callable[[], bool],
         has_all_seals: Callable[[], bool],
     ) -> None:
-        super().__init__(context, peering, is_caught_up=is_caught_up)
-        self._record = record
+        super().__init__(context, peering, is_caught_up)
+        self._is_recovering_alone = is_recovering_alone
         self._has_all_seals = has_all_seals
         self.was_recovering_alone = False
         """Whether a recovery has begun since this peer was last caught up with a member."""
@@ -60,7 +59,7 @@ class SealFreshness(Freshness, FinalityComponent):
     @property
     def is_recovering_alone(self) -> bool:
         """Whether this peer is a sole witness whose store may lack seals of its own."""
-        return self._record.is_recovering_alone
+        return self._is_recovering_alone()
 
     @property
     def needs_no_link(self) -> bool:

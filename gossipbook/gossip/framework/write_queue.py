@@ -19,7 +19,6 @@ from gossipbook.identity import PeerId
 from gossipbook.log.clock import DEFAULT_TOLERANCE_MS, hlc_at, hlc_milliseconds
 from gossipbook.log.entry import Entry
 from gossipbook.log.fork import ForkProof
-from gossipbook.log.seal import FINAL, Vote
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
 
@@ -30,7 +29,7 @@ class WriteQueue(Component):
     The peer's own entries are written without delay: see ``save_own``.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, clock: StoredClock) -> None:
         super().__init__(context)
         self.own_token: int | None = None
         """The ``token`` of the ``Persist`` request that is writing one of our own entries; None if
@@ -38,13 +37,14 @@ class WriteQueue(Component):
         """
         self.is_failing = False
         """Whether the latest write failed. Writes are retried until one succeeds."""
-        self.clock = StoredClock(context.replica)
+        self.clock = clock
+        self.saved_callbacks: list[Callable[[Write], None]] = []
+        """Called with each durable write that has left nothing in the queue."""
         self._unsaved: list[Write] = []
         self._waiting: list[Write] = []  # for any other write
         self._callbacks: list[Callable[[], None]] = []  # to run once `_unsaved` is durable
         self._callbacks_by_token: dict[int, list[Callable[[], None]]] = {}
         self._in_flight: dict[int, Write] = {}
-        self._saved_finals: Sequence[Vote] = ()  # of the latest durable write that had any
         self._outbox.add_timer("persist", self._on_timer)
 
     def add(self, entries: Sequence[Entry] = (), proofs: Sequence[ForkProof] = ()) -> None:
@@ -59,10 +59,6 @@ class WriteQueue(Component):
         self._unsaved.append(write)
         self._callbacks.append(then)
         self.save()
-
-    def has_just_saved(self, certificate: Sequence[Vote]) -> bool:
-        """Return whether a seal's certificate was in the latest durable write of final votes."""
-        return all(vote in self._saved_finals for vote in certificate)
 
     def add_write(self, write: Write) -> None:
         self._unsaved.append(write)
@@ -162,9 +158,9 @@ class WriteQueue(Component):
         """Record that a write is durable. Return whether it was the write of our own entry."""
         self.is_failing = False
         write = self._in_flight.pop(token, None)
-        if write is not None and token in self._callbacks_by_token:  # it has left nothing behind
-            finals = [vote for vote in write.votes if vote.kind == FINAL]
-            self._saved_finals = finals or self._saved_finals
+        if write is not None and token in self._callbacks_by_token:
+            for on_saved in self.saved_callbacks:
+                on_saved(write)
         for callback in self._callbacks_by_token.pop(token, ()):
             callback()
         if token != self.own_token:
@@ -201,7 +197,7 @@ LONGEST_WAIT_MS = 60_000
 
 
 class StoredClock:
-    """Decides which clock a write stores, and when the clock alone needs a write."""
+    """Stores the logical clock with each write. That suffices if seals show what has traded."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -213,21 +209,31 @@ class StoredClock:
             self._written_hlc = hlc
 
     def advance(self, local_ms: int) -> int:
-        """Record and return the clock for a write that begins now."""
+        """Return the clock for a write that begins now."""
+        return self._replica.clock.high_water
+
+    def wait_us(self, local_ms: int) -> int | None:
+        """Return 0 if the clock needs a write now, and otherwise the time after which to ask again.
+        Return None if no release needs one.
+        """
+        return None
+
+
+class CoveringClock(StoredClock):
+    """Also keeps the stored clock ahead of the releases of future-dated entries."""
+
+    def advance(self, local_ms: int) -> int:
         replica = self._replica
         hlc = replica.clock.high_water
-        release_ms = None if replica.has_witnesses else self._next_release_ms(local_ms)
+        release_ms = self._next_release_ms(local_ms)
         if release_ms is not None and release_ms <= local_ms + DEFAULT_TOLERANCE_MS:
             hlc = max(hlc, hlc_at(local_ms + replica.settings.tolerance_ms))
         self.record(hlc)
         return hlc
 
     def wait_us(self, local_ms: int) -> int | None:
-        """Return 0 if the clock needs a write now, and otherwise the time after which to ask again.
-        Return None if no release needs one.
-        """
         replica = self._replica
-        if replica.has_witnesses or not replica.delivery.held_back_count:
+        if not replica.delivery.held_back_count:
             return None
         covered_ms = hlc_milliseconds(self._written_hlc) + DEFAULT_TOLERANCE_MS
         if replica.clock.high_water > hlc_at(covered_ms):

@@ -10,7 +10,7 @@ from support.trio_peers import keypair, linked_peers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.framework.apply_scheduler import STALL_US
+from gossipbook.finality.gossip.tail import STALL_US
 
 pytestmark = virtual_time
 

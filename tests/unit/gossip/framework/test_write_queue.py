@@ -15,7 +15,7 @@ from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Persist
 from gossipbook.gossip.framework.outbox import Outbox
-from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.gossip.framework.write_queue import CoveringClock, WriteQueue
 from gossipbook.log.seal import ACCEPT, Vote
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.stored import StoredState, Write
@@ -37,7 +37,8 @@ class Disk:
                 config=GossipConfig(),
                 outbox=self._outbox,
                 random=SeededRandom(1),
-            )
+            ),
+            CoveringClock(self.replica),
         )
         self.is_called_back = False
 
