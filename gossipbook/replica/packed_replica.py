@@ -24,7 +24,6 @@ from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
 from gossipbook.replica.membership import Membership
 from gossipbook.replica.packed.packer import Packer
-from gossipbook.replica.packed.recheck import PackedRecheck
 from gossipbook.replica.packed.summary import Summary
 from gossipbook.replica.queries import Queries
 from gossipbook.replica.replica import Added, Replica
@@ -53,7 +52,7 @@ class PackedReplica(Replica):
             table=self.table,
             delivery=self.delivery,
             deferrals=self.deferrals,
-            guard=self.guard,
+            repairs=self.repairs,
             owner=owner,
             own_log=lambda: self.writing.log,
             is_watched=lambda: self.emits_updates,
@@ -201,8 +200,3 @@ class PackedReplica(Replica):
         if self.packer.is_old:
             self.packer.set_aside([recheck.market.index], local_ms=0)
         return super().heal(recheck)
-
-    def _adopt(self, recheck: Recheck) -> Update | None:
-        if isinstance(recheck, PackedRecheck) and recheck.is_from_logs:
-            return self.packer.adopt(recheck)
-        return super()._adopt(recheck)

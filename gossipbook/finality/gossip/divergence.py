@@ -17,7 +17,7 @@ class SealedDivergences(Divergences, FinalityComponent):
     def _heal(self, check: Check, recheck: Recheck, damage: Damage, detail: str = "") -> None:
         start = self._replica.checkpoints[-1]
         if is_intact(start):
-            detail = "" if recheck.has_same_trades else WRONG_FINAL_TRADES
+            detail = "" if damage.has_same_trades else WRONG_FINAL_TRADES
             super()._heal(check, recheck, damage, detail)
             return
         self._outbox.emit(

@@ -77,7 +77,7 @@ class ApplyScheduler(Component):
 
     def _after_matching(self) -> None:
         replica = self._replica
-        for market, error in replica.guard.take_faults():
+        for market, error in replica.repairs.take_errors():
             self._report_fault(market, error)
         if self._unreported_forks:
             forks, self._unreported_forks = self._unreported_forks, []

@@ -1,19 +1,21 @@
 """Book rechecks: replays a market's entries in a fresh engine, to detect memory corruption.
 
-A recheck runs in slices, so that a long history does not block the peer.
+A corrupt book raises no error, and cannot vouch for itself. Only a second result from the same
+entries shows it. A recheck computes that in slices, so that a long history does not block the peer.
 """
 
 from collections.abc import Sequence
 from functools import cached_property
+from itertools import takewhile
+from operator import is_
 from typing import Final, NamedTuple, Protocol
 
 from gossipbook.book.digest import MarketDigest
 from gossipbook.book.matching import MatchingEngine
-from gossipbook.book.outcomes import Totals
 from gossipbook.log.clock import hlc_counter
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
 from gossipbook.replica.listed_markets import KeyedCommands
-from gossipbook.replica.market import MarketReplica
+from gossipbook.replica.market import MarketReplica, Update
 from gossipbook.util.merkle import MerkleTree
 
 MARKET_COST_US = 100
@@ -37,6 +39,8 @@ class Damage(NamedTuple):
     price_ticks: int | None
     ours: bytes
     right: bytes
+    has_same_trades: bool
+    """Whether both have the same number of trades, with the same lots and value."""
 
 
 class Recheck(Protocol):
@@ -52,12 +56,15 @@ class Recheck(Protocol):
     def cost_us(self) -> int:
         """The estimated CPU time of a complete recheck, including the comparison of digests."""
 
-    @property
-    def has_same_trades(self) -> bool:
-        """Whether the replay's trades have the same count, lots and value as the market's."""
-
     def damage(self) -> Damage | None:
         """Return the first difference from the replayed state, or None."""
+
+    @property
+    def can_swap(self) -> bool:
+        """Whether the market can go on from the result of the complete replay."""
+
+    def swap(self, *, watched: bool) -> Update | None:
+        """Give the market that result, and apply the entries that it lacks."""
 
 
 class BookRecheck:
@@ -117,33 +124,41 @@ class BookRecheck:
         """Whether the market's engine has had another initial state since the recheck began."""
         return self._begin is not self.market.begin or self._past is not self.market.unsealed_past
 
-    @property
-    def is_adoptable(self) -> bool:
-        """Whether the market can go on with the replay's engine. It cannot if the corruption has
-        made a closed log cancel other orders.
-        """
-        return not self.is_outdated and self.closings.items() <= self.market.closings.items()
-
-    @property
-    def has_same_trades(self) -> bool:
-        return have_same_trades(self.suspect.totals, self.engine.totals)
-
     def damage(self) -> Damage | None:
         return damage_between(self.suspect, self.engine.digest())
 
+    @property
+    def can_swap(self) -> bool:
+        # If the corruption has made a closed log cancel other orders, the market would count other
+        # commands than the replay has applied.
+        return not self.is_outdated and self.closings.items() <= self.market.closings.items()
 
-def have_same_trades(ours: Totals, right: Totals) -> bool:
-    return (ours.trades, ours.lots, ours.notional) == (right.trades, right.lots, right.notional)
+    def swap(self, *, watched: bool) -> Update | None:
+        # Late entries may have come meanwhile. If we have replayed a b d, and the market now has
+        # a b c d, then only a b stays. A pending entry between a and b would leave only a.
+        market, engine = self.market, self.engine
+        shared_count = sum(takewhile(bool, map(is_, market.order, self.entries)))
+        shared = self.entries[:shared_count]
+        end = engine.first_position + sum(len(market.commands_in(entry)) for entry in shared)
+        position = min(end, market.order.changed_position(end=end))
+        engine.rewind(position)
+        return market.swap_engine(engine, market.order.merge_from(position), watched=watched)
 
 
 def damage_between(ours: MarketDigest, right: MarketDigest) -> Damage | None:
     """Return the first difference between a market's digest and that of a replay, or None."""
     if ours.root == right.root:
         return None
+    has_same_trades = _traded(ours) == _traded(right)
     for side, mine, fresh in (("buy", ours.bids, right.bids), ("sell", ours.asks, right.asks)):
         if mine.root() != fresh.root():
-            return Damage(side, _first_difference(mine, fresh), ours.root, right.root)
-    return Damage(None, None, ours.root, right.root)
+            price_ticks = _first_difference(mine, fresh)
+            return Damage(side, price_ticks, ours.root, right.root, has_same_trades)
+    return Damage(None, None, ours.root, right.root, has_same_trades)
+
+
+def _traded(digest: MarketDigest) -> tuple[int, int, int]:
+    return digest.totals.trades, digest.totals.lots, digest.totals.notional
 
 
 def _first_difference(ours: MerkleTree, right: MerkleTree) -> int | None:

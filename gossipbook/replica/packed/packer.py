@@ -23,7 +23,6 @@ from gossipbook.log.ids import LogId, key_of_log
 from gossipbook.replica.deferrals import Deferrals
 from gossipbook.replica.delivery import DeliveryQueue
 from gossipbook.replica.divergence.book_recheck import BookRecheck, Recheck
-from gossipbook.replica.engine_guard import EngineGuard
 from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import NEVER, MarketReplica, Update
 from gossipbook.replica.packed import windows
@@ -35,6 +34,7 @@ from gossipbook.replica.packed.recheck import LogsAtCut, PackedRecheck
 from gossipbook.replica.packed.repair import repair
 from gossipbook.replica.packed.segments import Segments
 from gossipbook.replica.packed.summary import Summary, summarize
+from gossipbook.replica.repairs import Repairs
 
 TIDIED_MARKETS = 4
 """The number of markets that each tidying visits in rotation, to pack those that are quiet now."""
@@ -66,7 +66,7 @@ class Packer:
         table: ListedMarkets,
         delivery: DeliveryQueue,
         deferrals: Deferrals,
-        guard: EngineGuard,
+        repairs: Repairs,
         owner: PeerId | None,
         own_log: Callable[[], LogId],
         is_watched: Callable[[], bool],
@@ -77,7 +77,7 @@ class Packer:
         self._table = table
         self._delivery = delivery
         self._deferrals = deferrals
-        self._guard = guard
+        self._repairs = repairs
         self._owner = owner
         self._own_log = own_log
         self._is_watched = is_watched
@@ -100,8 +100,8 @@ class Packer:
         self._waiting: dict[LateChanges, None] = {}  # those with a backlog, in the order of turns
         self._to_visit: dict[int, None] = {}  # indices of the markets that may be due for packing
         self._next_tidied = 0
-        self._repairs: list[Update | None] = []
-        self._guard.rebuild_from_logs = self._rebuild
+        self._unreported: list[Update | None] = []  # the updates of repairs by reads
+        repairs.rebuild_from_logs = lambda live: self._repair(live, self._no_segments(live), {})
 
     def add_market(self, live: MarketReplica) -> PackedHistory:
         """Return the history of the replica's next market."""
@@ -202,7 +202,7 @@ class Packer:
     @property
     def has_work(self) -> bool:
         """Whether a market has a backlog, or a repair is not reported yet."""
-        return bool(self._waiting or self._repairs)
+        return bool(self._waiting or self._unreported)
 
     @property
     def is_replaying(self) -> bool:
@@ -233,7 +233,7 @@ class Packer:
     def due_times_us(self) -> list[int]:
         """Return the times at which ``follow`` may have something to do."""
         idle = [late for late in self._waiting if not late.is_replaying]
-        if self._repairs or any(map(self._is_urgent, idle)):
+        if self._unreported or any(map(self._is_urgent, idle)):
             return [0]
         return [self._deferrals.due_us(late.live) for late in idle]
 
@@ -242,7 +242,7 @@ class Packer:
         are due. With ``at_once``, complete all replays. Call this after the live markets have
         applied entries.
         """
-        updates, self._repairs = self._repairs, []
+        updates, self._unreported = self._unreported, []
         room = Room(self.windows.in_place)
         for late in list(self._waiting):
             updates += self._replay(late, moment, room, at_once=at_once)
@@ -306,9 +306,8 @@ class Packer:
             if late.has_failed:
                 raise  # a bug rather than corrupt memory
             late.has_failed = True
-            self._guard.record(live, error)
             room.left = 0
-            return [self._rebuild(live)]
+            return [self._repairs.after_history_error(live, error)]
         room.left -= self.windows.market + live.engine.position
         self._deferrals.on_applied(live)
         self._note(late)
@@ -334,7 +333,7 @@ class Packer:
         try:
             return late.history.pack(position, work=work, watched=watched)
         except Exception as error:
-            return self._guard.recover(late.live, error, watched=watched)
+            return self._repairs.after_engine_error(late.live, error, watched=watched)
 
     # ---------------------------------------------------------------- summaries
 
@@ -411,30 +410,22 @@ class Packer:
         }
         logs = LogsAtCut(self._logs, lengths, self._table, packed)
         return [
-            PackedRecheck(late.history, recheck.suspect, logs)
+            PackedRecheck(late.history, recheck.suspect, logs, self._repair)
             if late.history in packed
             else recheck
             for late, recheck in zip(self._markets, of_engines, strict=True)
         ]
 
-    def adopt(self, recheck: PackedRecheck) -> Update | None:
-        """Repair a market with the segments that a recheck has built from the logs."""
-        late = self._markets[recheck.market.index]
-        return self._repair(late, recheck.segments, recheck.logs.lengths)
-
-    def _rebuild(self, live: MarketReplica) -> Update | None:
-        return self._repair(self._markets[live.index], self._no_segments(live), {})
-
     def _repair_for_read(self, live: MarketReplica, error: Exception) -> None:
-        self._guard.record(live, error)
-        self._repairs.append(self._rebuild(live))
+        self._unreported.append(self._repairs.after_history_error(live, error))
         self.on_repair()
 
     def _repair(
-        self, late: LateChanges, sound: Segments, lengths: Mapping[LogId, int]
+        self, live: MarketReplica, sound: Segments, lengths: Mapping[LogId, int]
     ) -> Update | None:
         """Give a market the ``sound`` segments, which cover each log up to its length."""
-        if late.live.order.has_changed:
+        late = self._markets[live.index]
+        if live.order.has_changed:
             late.set_all_aside()
         missing = {
             log: range(lengths.get(author, 0), self._delivery.applied_length(author))

@@ -1,11 +1,11 @@
 """The recheck of a packed market, which trusts nothing but the logs in the end.
 
-It first replays the live engine from its snapshot, which finds most corruption at once. If the two
-agree, the fault may have been packed already. All commands before the cut are then read from the
-logs, and matched in new segments. A repair adopts those.
+Most corruption is in the live engine, and a replay from its snapshot finds that at once. But a
+wrong order may have been packed since: the snapshot then has it too, and that replay agrees. So
+all commands before the cut are then read from the logs, and matched in new segments.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import accumulate
 
@@ -17,10 +17,9 @@ from gossipbook.replica.divergence.book_recheck import (
     BookRecheck,
     Damage,
     damage_between,
-    have_same_trades,
 )
 from gossipbook.replica.listed_markets import ListedMarkets
-from gossipbook.replica.market import CorruptHistory
+from gossipbook.replica.market import CorruptHistory, MarketReplica, Update
 from gossipbook.replica.packed.backlog import Backlog, BacklogReader
 from gossipbook.replica.packed.from_logs import fill_backlogs
 from gossipbook.replica.packed.history import PackedHistory
@@ -60,12 +59,21 @@ class LogsAtCut:
 
 
 class PackedRecheck:
-    """A ``Recheck`` of one market, whose digest at the cut is ``suspect``."""
+    """A ``Recheck`` of one market, whose digest at the cut is ``suspect``. ``repair`` gives the
+    market new segments, which cover each log up to a length.
+    """
 
-    def __init__(self, history: PackedHistory, suspect: MarketDigest, logs: LogsAtCut) -> None:
+    def __init__(
+        self,
+        history: PackedHistory,
+        suspect: MarketDigest,
+        logs: LogsAtCut,
+        repair: Callable[[MarketReplica, Segments, Mapping[LogId, int]], Update | None],
+    ) -> None:
         self.market = live = history.live
-        self.logs = logs
-        self.of_live_engine = BookRecheck(live, [*live.order], live.engine.digest())
+        self._logs = logs
+        self._repair = repair
+        self._of_engine = BookRecheck(live, [*live.order], live.engine.digest())
         self.is_from_logs = False
         """Whether the live engine has passed, so that the result is that of the logs."""
         old = history.segments
@@ -73,25 +81,20 @@ class PackedRecheck:
         self._suspect = suspect
         self._steps = self._run()
 
-    @property
-    def segments(self) -> Segments:
-        """The history up to the cut, once the logs have been replayed."""
-        return self._writer.segments
-
     def step(self, command_count: int) -> bool:
         if not self.is_from_logs:
             with suppress(CorruptHistory):
-                if not self.of_live_engine.step(command_count):
+                if not self._of_engine.step(command_count):
                     return False
-                if self.of_live_engine.damage() and not self.of_live_engine.is_outdated:
+                if self._of_engine.damage() and not self._of_engine.is_outdated:
                     return True
             self.is_from_logs = True
             return False
         return all(spent < command_count for spent in accumulate(self._steps))
 
     def _run(self) -> Iterator[int]:
-        yield from self.logs.steps
-        reader = BacklogReader(self.logs.backlogs.pop(self.market.index))
+        yield from self._logs.steps
+        reader = BacklogReader(self._logs.backlogs.pop(self.market.index))
         reader.admit(START)
         while reader.remaining_count:
             rows, _ = reader.take(END, self._writer.size)
@@ -99,17 +102,20 @@ class PackedRecheck:
 
     @property
     def cost_us(self) -> int:
-        return MARKET_COST_US + COMMAND_COST_US * self.segments.command_count
-
-    @property
-    def has_same_trades(self) -> bool:
-        if not self.is_from_logs:
-            return self.of_live_engine.has_same_trades
-        return have_same_trades(self._suspect.totals, self._writer.engine.totals)
+        return MARKET_COST_US + COMMAND_COST_US * self._writer.segments.command_count
 
     def damage(self) -> Damage | None:
         if not self.is_from_logs:
-            return self.of_live_engine.damage()
-        if self.logs.is_cut_by_fork:
+            return self._of_engine.damage()
+        if self._logs.is_cut_by_fork:
             return None  # the cut had other entries
         return damage_between(self._suspect, self._writer.engine.digest())
+
+    @property
+    def can_swap(self) -> bool:
+        return self.is_from_logs or self._of_engine.can_swap
+
+    def swap(self, *, watched: bool) -> Update | None:
+        if not self.is_from_logs:
+            return self._of_engine.swap(watched=watched)
+        return self._repair(self.market, self._writer.segments, self._logs.lengths)

@@ -1,4 +1,9 @@
-"""Replaces a market's corrupt history with a replay of the logs, in one step."""
+"""The repair of packed history (``replica/repairs.py``), in one step.
+
+It treats the logs' entries as if they had just arrived late: they go into a backlog, and an
+ordinary deep replay merges that. Only the update is computed differently, since the replay cannot
+compare its results with segments that may be unreadable.
+"""
 
 from collections import deque
 from collections.abc import Mapping

@@ -58,7 +58,7 @@ async def test_engine_that_fails_within_a_command_delivers_only_that_command():
             peer.replica.market("ONE").engine._place = None
             receipt = await peer.submit(order)
             update = await anext(updates)
-        assert peer.replica.guard.rebuilt_count == 1
+        assert peer.replica.repairs.count == 1
         assert [event.command_id for event in update.events] == [receipt.command_id]
 
 

@@ -197,7 +197,7 @@ def test_check_bounds_detects_exceeded_limits(cluster: gb.sim.Cluster) -> None:
 
 
 def test_check_rebuilds_detects_a_rebuild_without_corruption(cluster: gb.sim.Cluster) -> None:
-    cluster.peers[1].replica.guard.rebuilt_count = 1
+    cluster.peers[1].replica.repairs.count = 1
     assert_fails(check_rebuilds, cluster, "peer 1 rebuilt an engine 1 times")
     cluster.corrupt(1, "ONE")
     check_rebuilds(cluster)

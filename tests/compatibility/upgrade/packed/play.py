@@ -95,7 +95,7 @@ class _Run:
         ours, theirs = self._ours, self._theirs
         for player in self._players:
             player.apply(replay_steps)
-        assert not ours.replica.guard.take_faults(), "a sound market has been rebuilt"
+        assert not ours.replica.repairs.take_errors(), "a sound market has been rebuilt"
         if theirs is not None:
             self._counts["common cuts"] += against_release.check_cuts(ours, theirs)
             if not ours.replica.has_pending_work:

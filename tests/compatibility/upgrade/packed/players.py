@@ -120,7 +120,7 @@ class PackingPlayer(Player):
         packer = self.replica.packer
         if not self.replica.has_pending_work:
             deque(packer.verify(), maxlen=0)
-            assert not packer.unverified_count and not self.replica.guard.take_faults()
+            assert not packer.unverified_count and not self.replica.repairs.take_errors()
             assert self._cache.write(self._file.logs(), [*packer.summarize()])
 
     def restart(self) -> None:

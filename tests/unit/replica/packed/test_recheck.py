@@ -1,8 +1,9 @@
 """A recheck tries the live engine first, and then the logs, which no corruption has touched."""
 
-from reference.authors import buy, sell
+from reference.authors import at, buy, sell
 
 from gossipbook.book.payload import SELL
+from gossipbook.replica.market import MarketReplica
 
 
 def shrink_ask(old):
@@ -48,6 +49,19 @@ def test_corrupt_live_book_is_found_without_the_logs(old):
     old.check()
 
 
+def test_repair_of_the_live_engine_keeps_the_replay_and_the_entries_since(old, monkeypatch):
+    old.write(old.owner, sell(200, 5))
+    shrink_ask(old)
+    recheck = begin_recheck(old)
+    recheck.step(0)
+    old.add(old.owner.write(buy(200, 9), hlc=at(old.elapsed_ms)))
+    complete(recheck)
+    assert not recheck.is_from_logs
+    monkeypatch.delattr(MarketReplica, "rebuild")  # which would replay everything in one step
+    heal(old, recheck)
+    old.check()
+
+
 def corrupt_trade_and_pack(old):
     old.write(old.owner, sell(200, 5))
     old.trade(3)
@@ -62,7 +76,7 @@ def test_packed_corruption_is_repaired_from_the_logs(old):
     corrupt_trade_and_pack(old)
     recheck = begin_recheck(old)
     complete(recheck)
-    assert recheck.is_from_logs and recheck.damage() and not recheck.has_same_trades
+    assert recheck.is_from_logs and not recheck.damage().has_same_trades
     heal(old, recheck)
     assert set(old.updates[-1].reasons.values()) == {"repaired"}
     old.check()

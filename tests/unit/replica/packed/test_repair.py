@@ -9,7 +9,7 @@ DECODED_FIELDS = "commands", "results"
 
 def assert_repaired_once(old):
     old.apply(at_once=True)
-    ((symbol, error),) = old.replica.guard.take_faults()
+    ((symbol, error),) = old.replica.repairs.take_errors()
     assert symbol == "AAA" and error.startswith("CorruptHistory")
     old.check()
     assert old.replica.rebuilt_count == 1
