@@ -16,7 +16,9 @@ from typing import Any, NamedTuple
 
 from gossipbook.errors import UsageError
 from gossipbook.gossip.framework.interface import LOOPBACK, MAX_ADDRESS_BYTES, PUBLIC
-from gossipbook.transport.join_frames import PIN_BYTES
+
+PIN_BYTES = 12
+"""The length of the prefix by which an invitation identifies its inviter's key."""
 
 _LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
 """Legacy IPv4 notations that resolvers accept: "127.1", "2130706433", "0x7f.1"."""

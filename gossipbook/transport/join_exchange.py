@@ -3,10 +3,9 @@
 The connection ends with the reply, and never becomes a link.
 """
 
-from collections.abc import Callable
+from abc import ABC, abstractmethod
 from secrets import token_bytes
 from ssl import SSLError
-from typing import Protocol
 
 import trio
 
@@ -32,17 +31,11 @@ from gossipbook.transport.join_frames import (
     encode_frame,
 )
 from gossipbook.transport.tcp import connect
+from gossipbook.transport.tls import Visit
 from gossipbook.transport.tls_stream import TlsStream, next_frame, send_frames
 
 TIMEOUT_S = 20.0
 """The guest's timeout for one exchange. It exceeds that of the inviter's side."""
-
-
-class GuestHandler(Protocol):
-    """Decides the reply to a guest that has proven its key."""
-
-    async def answer(self, request: Request, source: str) -> Reply:
-        """Return the reply. ``source`` identifies the guest's host, for rate limits."""
 
 
 async def ask_inviter(
@@ -87,36 +80,34 @@ async def _verify_inviter(tls: TlsStream, reader: FrameReader, pin: bytes) -> Tr
     return transcript
 
 
-async def answer_guest(
-    tls: TlsStream,
-    reader: FrameReader,
-    handler: GuestHandler,
-    *,
-    knock: bytes,
-    certificate: bytes,
-    keypair: Keypair,
-    source: str,
-    on_other_release: Callable[[], None],
-) -> None:
-    """Run the inviter's side after its first frame, ``knock``. Raises RemoteError, and the errors
-    of a broken connection.
-    """
-    first = decode_frame(knock)
-    if not (isinstance(first, Knock) and keypair.peer_id.startswith(first.pin)):
-        await send_frames(tls, WRONG_PIN)  # a stranger does not even learn our key
-        raise ProtocolViolation("the guest has an invitation from another key")
-    can_link = first.nonce.startswith(NONCE_PREFIX)
-    if not can_link:
-        on_other_release()  # now, since the guest may hang up when it sees our nonce
-    nonce = _new_nonce()
-    transcript = Transcript(certificate, knock, keypair.peer_id + nonce)
-    identity = Identity(keypair.peer_id, nonce, transcript.prove(INVITER, keypair))
-    await send_frames(tls, encode_frame(identity))
-    if not isinstance(request := decode_frame(await next_frame(tls, reader)), Request):
-        raise ProtocolViolation("the guest's second frame is not a request")
-    transcript.check(GUEST, request.key, request.signature)
-    reply = await handler.answer(request, source) if can_link else Refusal(OTHER_RELEASE)
-    await send_frames(tls, encode_frame(reply))
+class GuestHandler(ABC):
+    """The inviter's side, for ``TlsEndpoint.guest_handler``. A subclass decides the replies."""
+
+    @abstractmethod
+    async def answer(self, request: Request, source: str) -> Reply:
+        """Return the reply to a guest that has proven its key. ``source`` identifies the guest's
+        host, for rate limits.
+        """
+
+    async def serve(self, visit: Visit) -> None:
+        """Run the exchange. Raises RemoteError, and the errors of a broken connection."""
+        tls, keypair = visit.tls, visit.keypair
+        first = decode_frame(visit.knock)
+        if not (isinstance(first, Knock) and keypair.peer_id.startswith(first.pin)):
+            await send_frames(tls, WRONG_PIN)  # a stranger does not even learn our key
+            raise ProtocolViolation("the guest has an invitation from another key")
+        can_link = first.nonce.startswith(NONCE_PREFIX)
+        if not can_link:
+            visit.on_other_release()  # now, since the guest may hang up when it sees our nonce
+        nonce = _new_nonce()
+        transcript = Transcript(visit.certificate, visit.knock, keypair.peer_id + nonce)
+        identity = Identity(keypair.peer_id, nonce, transcript.prove(INVITER, keypair))
+        await send_frames(tls, encode_frame(identity))
+        if not isinstance(request := decode_frame(await next_frame(tls, visit.reader)), Request):
+            raise ProtocolViolation("the guest's second frame is not a request")
+        transcript.check(GUEST, request.key, request.signature)
+        reply = await self.answer(request, visit.source) if can_link else Refusal(OTHER_RELEASE)
+        await send_frames(tls, encode_frame(reply))
 
 
 def _new_nonce() -> bytes:

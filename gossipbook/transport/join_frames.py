@@ -19,11 +19,10 @@ from gossipbook.errors import EncodingError
 from gossipbook.genesis.file import MAX_FILE_BYTES
 from gossipbook.gossip.framework.interface import LINK_VERSION
 from gossipbook.identity import PeerId, is_valid_peer_id
-from gossipbook.transport.handshake import MAX_FRAME_BYTES, NONCE_BYTES
+from gossipbook.transport.address import PIN_BYTES
+from gossipbook.transport.handshake import KNOCK, MAX_FRAME_BYTES, NONCE_BYTES
 from gossipbook.util.encoding import decode, encode
 
-PIN_BYTES: Final = 12
-"""The length of the prefix by which an invitation identifies its inviter's key."""
 SECRET_BYTES: Final = 8
 """The length of a secret. It can be guessed only online, one connection per guess."""
 SIGNATURE_BYTES: Final = 64
@@ -93,13 +92,7 @@ class Refusal:
 Reply: TypeAlias = Welcome | Waiting | Refusal
 Frame: TypeAlias = Knock | Identity | Request | Reply
 
-_NUMBERS: Final = {Knock: 3, Identity: 4, Request: 5, Welcome: 6, Waiting: 7, Refusal: 8}
-_KNOCK_PREFIX: Final = encode([_NUMBERS[Knock], b"", b""])[:2]
-
-
-def is_knock(data: bytes) -> bool:
-    """Return whether a connection's first frame begins like a ``Knock``, and so is no hello."""
-    return data.startswith(_KNOCK_PREFIX)
+_NUMBERS: Final = {Knock: KNOCK, Identity: 4, Request: 5, Welcome: 6, Waiting: 7, Refusal: 8}
 
 
 def encode_frame(frame: Frame) -> bytes:

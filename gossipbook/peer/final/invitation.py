@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from unicodedata import category
 
 from gossipbook.errors import UsageError
-from gossipbook.transport.address import HostPort, parse
-from gossipbook.transport.join_frames import PIN_BYTES, SECRET_BYTES
+from gossipbook.transport.address import PIN_BYTES, HostPort, parse
+from gossipbook.transport.join_frames import SECRET_BYTES
 from gossipbook.transport.local_hosts import lan_host
 
 CODE_LENGTH = (PIN_BYTES + SECRET_BYTES) * 8 // 5

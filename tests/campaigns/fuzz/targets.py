@@ -82,10 +82,11 @@ from gossipbook.transport.handshake import (
     decode_proof,
     encode_proof,
     encode_refusal,
+    is_knock,
     refusal_in,
     refusal_of,
 )
-from gossipbook.transport.join_frames import Knock, Request, decode_frame, encode_frame, is_knock
+from gossipbook.transport.join_frames import Knock, Request, decode_frame, encode_frame
 from gossipbook.util.encoding import decode, encode
 from gossipbook.util.text import check_nesting
 from gossipbook.util.times import parse_time

@@ -12,7 +12,7 @@ from gossipbook.transport.address import HostPort, parse
 from gossipbook.transport.certificate import dialler_context, listener_context
 from gossipbook.transport.framing import FrameReader
 from gossipbook.transport.handshake import DIALLER, Transcript
-from gossipbook.transport.join_exchange import ask_inviter
+from gossipbook.transport.join_exchange import GuestHandler, ask_inviter
 from gossipbook.transport.join_frames import (
     GUEST,
     INVITER,
@@ -35,7 +35,7 @@ PIN, SECRET = ANN.peer_id[:12], b"8 secret"
 WELCOME = Welcome("a network file beyond the size of a handshake frame\n" * 10_000, "")
 
 
-class Recorder:
+class Recorder(GuestHandler):
     def __init__(self):
         self.requests = []
 
