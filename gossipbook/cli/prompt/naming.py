@@ -5,7 +5,7 @@ from gossipbook.cli.common.output import Answer, Line, Names
 from gossipbook.cli.prompt.members import approve, approve_briefly, as_command
 from gossipbook.cli.prompt.names import assign_name
 from gossipbook.genesis.member_names import normalized_name
-from gossipbook.peer import inspection
+from gossipbook.peer.core.member_lookup import common_names
 from gossipbook.peer.final import inspection as final_inspection
 
 NO_FUNDS_PASS = (
@@ -20,7 +20,7 @@ async def admit_as(peer: gb.Peer, change: gb.Admit, name: str, *, force: bool) -
     final_inspection.require_can_approve(peer, change, force=force)
     await approve_briefly(peer, naming)
     lines, fields = await approve(peer, change, force=force)
-    if fields["done"] and inspection.common_names(peer).get(change.key) != naming.name:
+    if fields["done"] and common_names(peer).get(change.key) != naming.name:
         text = f"the name needs more witnesses, who type `{as_command(naming, peer)}`"
         lines = [*lines, Line(text, "bad")]
     return Answer(lines, fields)

@@ -13,6 +13,7 @@ from typing import Any, Literal
 from gossipbook.errors import UsageError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.genesis.member_names import name_key, normalized_name
+from gossipbook.peer.core.member_lookup import given_names
 from gossipbook.peer.final.invitation import Invitation
 from gossipbook.peer.folder.founding import DEFAULT_MARKET, found
 from gossipbook.peer.folder.joining import join
@@ -21,7 +22,6 @@ from gossipbook.peer.folder.readiness import wait_until_ready
 from gossipbook.peer.folder.recovery_advice import recovery_advice
 from gossipbook.peer.folder.resuming import Member
 from gossipbook.peer.folder.saved_address import Default
-from gossipbook.peer.inspection import given_names
 from gossipbook.peer.opening import open_peer, wants_autopilot
 from gossipbook.peer.peer import Peer, parse_addresses
 from gossipbook.transport.address import parse

@@ -4,7 +4,7 @@ import trio
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.peer.inspection import known_keys
+from gossipbook.peer.core.member_lookup import known_keys
 
 
 @virtual_time

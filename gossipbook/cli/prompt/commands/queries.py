@@ -36,8 +36,8 @@ from gossipbook.cli.prompt.positions import (
 from gossipbook.cli.prompt.rounds import folded_table
 from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
+from gossipbook.peer.core.member_lookup import find_key, known_keys
 from gossipbook.peer.core.needs_witnesses import no_finality
-from gossipbook.peer.inspection import find_key, known_keys
 from gossipbook.services.json_fields import market_fields, pick
 from gossipbook.services.recent_trades import read_recent
 from gossipbook.util.plurals import plural
