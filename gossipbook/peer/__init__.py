@@ -9,10 +9,8 @@ Modules, in reading order::
     the driver's disk tasks     writer.py, cache_keeper.py
     how a task waits            waiting.py
     what the calls wait for     conditions.py
-    saying why they wait        wait_notices.py
-    saying why books differ     difference_notices.py, clock_faults.py
-    notifying the program       subscriptions.py, event_log.py, notices.py,
-                                packed_histories.py
+    saying why nothing happens  causes.py, clock_faults.py, notices.py
+    notifying the program       subscriptions.py, event_log.py, packed_histories.py
     for cli and services        inspection.py
     keys and their stores       keys.py, watched_files.py, shared_memory_pens.py
     stores that no peer runs    offline/

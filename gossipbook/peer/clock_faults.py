@@ -1,4 +1,4 @@
-"""Which clock keeps books apart or delays orders, for ``health`` and ``difference_notices.py``.
+"""Which clock keeps books apart or delays orders, for ``health`` and ``causes.py``.
 
 A peer holds back an entry that is dated ahead of its own time. So a wrong clock shows at both ends
 of a link: one peer holds orders back, and the other's orders are held back. The first fault that

@@ -95,8 +95,8 @@ async def open_peers(
                 **options,
             )
             peer = await stack.enter_async_context(opening)
-            if peer._driver.final is not None:
-                peer._driver.final.stop.hands_over = False
+            if peer._runtime is not None:
+                peer._runtime.stop.hands_over = False
             peers.append(peer)
         await wait_until_linked(peers, options.get("config") or GossipConfig())
         yield peers

@@ -10,12 +10,11 @@ import math
 import trio
 
 from gossipbook.peer.cache_keeper import CacheKeeper, cache_keeper
+from gossipbook.peer.causes import Causes
 from gossipbook.peer.core.status import author_count
-from gossipbook.peer.difference_notices import DifferenceNotices
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.notices import HistoryNotice, OtherNetworkNotice
+from gossipbook.peer.notices import Notices
 from gossipbook.peer.peer import Peer
-from gossipbook.peer.wait_notices import WaitNotices
 from gossipbook.storage.interface import OpenStore, Store, abilities_of
 
 
@@ -41,32 +40,26 @@ class Run:
             await driver.started.wait()
         driver.log.opened(self._peer.genesis.name, self._peer.address, **self._sizes())
 
-    def begin_reviews(self, *, is_real: bool) -> None:
+    def begin_reviews(self, causes: Causes) -> None:
         """Have the driver look for due notices, and for a stale cache, after each timer."""
         driver = self._driver
-        if driver.final is not None:
-            driver.final.begin_notices(is_real=is_real)
-        driver.after_timer.append(OtherNetworkNotice(driver).review)
+        driver.after_timer.append(Notices(driver, causes).review)
         if self._cache is not None:
             driver.after_timer.append(self._cache.review)
-        if is_real:
-            history, waits = HistoryNotice(driver), WaitNotices(self._peer)
-            differences = DifferenceNotices(self._peer, waits)
-            driver.after_timer += [history.review, waits.review, differences.review]
         for review in driver.after_timer:
             review()
 
     async def close(self, error: BaseException | None) -> None:
         """Close the peer, even if cancelled. ``error`` is what the program's block has raised."""
-        driver, final = self._driver, self._driver.final
+        driver = self._driver
         # A cancellation, which often follows an error, ends the tasks of a user's store. A further
         # write would then never return.
         flushes = not is_cancelled() and (error is None or not self._store_has_tasks)
         has_crashed = driver.closing  # perhaps within a step, so its state must not be cached
         with trio.CancelScope(shield=True):
             try:
-                if final is not None and not (has_crashed or _is_interrupt(error)):
-                    await final.stop.outwait_halted_orders()
+                if not (has_crashed or _is_interrupt(error)):
+                    await driver.linger()
             finally:  # also after Ctrl-C
                 is_running = driver.started.is_set() and not has_crashed
                 is_orderly = error is None or (is_running and is_stop(error))

@@ -28,7 +28,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.log.clock import hlc_at
-from gossipbook.peer.wait_notices import WaitCauses
+from gossipbook.peer.causes import Causes
 from gossipbook.services import metrics
 from gossipbook.services.web import subjects
 
@@ -155,7 +155,7 @@ async def test_wait_for_a_replay_is_not_blamed_on_the_links():
     ):
         nursery.start_soon(ann.wait_until_caught_up)
         await trio.sleep(1)
-        assert "matched again" in WaitCauses(ann).find().text
+        assert "matched again" in Causes(ann).of_waits().text
         nursery.cancel_scope.cancel()
 
 

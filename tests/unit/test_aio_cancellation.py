@@ -57,7 +57,7 @@ class Bench:
 
     async def arguments(self):
         """Return a value for each required parameter of the calls, by its name."""
-        inviter = self.peer._peer._runner.final.inviter
+        inviter = self.peer._peer._runtime.inviter
         inviter._address = "127.0.0.1:7000"  # as if it listened for TLS
         receipt = await self.finish(self.peer.submit(tea("buy", "1", 1), client_id=1))
         await self.finish(self.peer.wait_until_final(receipt))

@@ -2,13 +2,13 @@
 
 Modules, in reading order::
 
-    the way in                  runtime.py, store.py
+    the way in                  runtime.py, driver.py, store.py
     an out-of-date store        watch.py, watermark.py, stop_stamp.py
     what the calls wait for     conditions.py, held_calls.py
     approvals and bills         approving.py, billing.py
     admitting guests            invitation.py, invitation_table.py, inviter.py
     the driver's tasks          ledger_io.py, forwarder.py
     stepping down               stopping.py
-    notifying the program       event_log.py, diagnosis.py, clock_faults.py
+    notifying the program       event_log.py, causes.py, clock_faults.py
     for cli and services        inspection.py
 """

@@ -91,7 +91,7 @@ def missing_handovers(peer: PeerView) -> str | None:
 
 def is_up_to_date(peer: Peer) -> bool:
     """Return whether nothing suggests that other peers have later seals."""
-    final, called_us = peer._driver.final, peer._driver.begin_call()
+    final, called_us = peer._runtime, peer._driver.begin_call()
     return peer.caught_up if final is None else final.billing.is_up_to_date(called_us)
 
 

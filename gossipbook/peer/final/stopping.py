@@ -111,10 +111,6 @@ class Stop:
         """The time that is left for the goodbye."""
         return self._budget.left_s(Phase.GOODBYE)
 
-    def warn_of_unfinished_recovery(self) -> None:
-        if self._finality.recovery_wait.has_countdown:
-            self._log.unfinished_recovery()
-
     async def _step_down(self) -> float:
         """Let the autopilot give up this peer's seat. Return the time left for the handover."""
         driver, finality, autopilot = self._driver, self._finality, self._finality.autopilot

@@ -46,13 +46,13 @@ def start(opening, *arguments, **options):
 
 def after_replay(monkeypatch, action):
     """Call ``action`` when a starting peer has replayed its store, and is about to run."""
-    driver = opening.Driver
+    assemble = opening._assemble
 
     def act_and_build(*arguments, **options):
         action()
-        return driver(*arguments, **options)
+        return assemble(*arguments, **options)
 
-    monkeypatch.setattr(opening, "Driver", act_and_build)
+    monkeypatch.setattr(opening, "_assemble", act_and_build)
 
 
 def test_successful_start_converts_the_store(released):

@@ -417,13 +417,13 @@ async def test_bill_with_an_end_reads_no_later_block(monkeypatch):
         for _ in range(8):
             await ann.place([limit("sell", 5), limit("buy", 5)] * 8)
             await trio.sleep(1)
-        load, loaded = ann._driver.final.ledger.load, []
+        load, loaded = ann._driver.ledger.load, []
 
         async def watched(reference):
             loaded.append(reference.span.first)
             return await load(reference)
 
-        monkeypatch.setattr(ann._driver.final.ledger, "load", watched)
+        monkeypatch.setattr(ann._driver.ledger, "load", watched)
         assert await ann.bill("ONE", 3, end=13) == Position(10, 10, 50, 50)
         assert loaded and max(loaded) < 13
 

@@ -18,7 +18,7 @@ from gossipbook.finality.sync.checkpoint_recheck import divergence_at
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.framework.events import CONTRADICTED, CORRUPT_COPY, STRAY_MEMBER
 from gossipbook.identity import short
-from gossipbook.peer import difference_notices
+from gossipbook.peer import causes
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.randomness import SeededRandom
 from gossipbook.services import health
@@ -201,7 +201,7 @@ async def test_peer_on_another_chain_of_seals_says_so(monkeypatch):
 
 @virtual_time
 async def test_stream_of_strangers_with_wrong_clocks_causes_one_line_in_each_period(monkeypatch):
-    monkeypatch.setattr(difference_notices, "REPEAT_S", 200)
+    monkeypatch.setattr(causes, "DIFFERENCE_QUIET_S", 200)
     async with open_town() as town:
         ann = await linked_ann(town)
         counts = []

@@ -64,9 +64,7 @@ async def test_unsent_orders_in_a_store_advise_a_restart(lines: pytest.LogCaptur
 def test_unfinished_handover_advises_a_restart_only_with_a_store(
     lines: pytest.LogCaptureFixture, has_store: bool
 ) -> None:
-    log = EventLog(ALICE)
-    log.has_store = has_store
-    FinalLog(log, ALICE, flood_watch=None).unfinished_handover()
+    FinalLog(ALICE, finality=None, has_store=has_store).unfinished_handover()
     assert ("the same store" in lines.text) == has_store
 
 

@@ -49,8 +49,8 @@ async def start_server(group, **limits):
     """Start a relay that treats all witnesses as linked to it."""
     server = await group.start("server", config=gb.GossipConfig(**limits))
     server.running.finality.tunnels.can_call = lambda _: True
-    server._driver.final.forwarder._give = lambda _: None
-    return server._driver.final.forwarder
+    server._driver.forwarder._give = lambda _: None
+    return server._driver.forwarder
 
 
 async def seconds_to_carry(ends, size_bytes):
@@ -121,7 +121,7 @@ async def test_tunnels_of_a_removed_witness_are_closed():
             await group.start(home, "server")
         await group.until_meshed(HOMES)
         await group.final_after(ONE)
-        forwarder = server._driver.final.forwarder
+        forwarder = server._driver.forwarder
         assert forwarder.junction.tunnel_count == 6
         for name in "server", ONE, TWO, THREE:
             await group[name].approve(gb.Remove(key_of(FOUR).peer_id))

@@ -23,7 +23,7 @@ from support.virtual_time import run_in_virtual_time, virtual_time
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.gossip.interface import StallCause
-from gossipbook.peer import notices
+from gossipbook.peer import causes
 from gossipbook.services.health import warnings
 from gossipbook.services.json_fields import stall_fields
 
@@ -240,7 +240,7 @@ async def test_fork_is_not_printed_with_witnesses_or_in_a_simulation():
 )
 @virtual_time
 async def test_large_unpruned_history_is_reported_once(witnesses, remedies, monkeypatch):
-    monkeypatch.setattr(notices, "LARGE_HISTORY_BYTES", 100_000)
+    monkeypatch.setattr(causes, "LARGE_HISTORY_BYTES", 100_000)
     genesis = gb.Genesis("club", [TEA], MEMBERS, witnesses=[MEMBERS[name] for name in witnesses])
     stderr = io.StringIO()
     use_log_handlers()

@@ -11,8 +11,8 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.gossip.framework.interface import OTHER_RELEASE
+from gossipbook.peer.causes import Causes
 from gossipbook.peer.connections import OtherReleases
-from gossipbook.peer.wait_notices import WaitCauses
 
 pytestmark = virtual_time
 
@@ -74,7 +74,7 @@ async def test_wait_names_the_release_of_a_peer_that_only_dials():
     async with at_address(network, 1, "alice", rejoin=True) as alice:
         await send_other_frame(network, 2, dial="alice")
         await trio.sleep(10)
-        assert f"{OTHER_RELEASE} (peer 8139770e)" in WaitCauses(alice)._outage().text
+        assert f"{OTHER_RELEASE} (peer 8139770e)" in Causes(alice)._outage().text
 
 
 async def test_link_that_ends_for_its_version_confirms_no_handover():

@@ -236,7 +236,7 @@ async def test_result_is_returned_without_the_fills_that_no_peer_supplies(
             await peer.place([limit("sell", 90)] * 4)
             await trio.sleep(1)
         assert (await peer.place(orders, client_id=1))[0].fills == first[0].fills
-        monkeypatch.setattr(peer._driver.final.ledger, "load", load)
+        monkeypatch.setattr(peer._driver.ledger, "load", load)
         began_s = trio.current_time()
         with trio.fail_after(timeout_s):
             result, _ = await peer.place(orders, client_id=1)

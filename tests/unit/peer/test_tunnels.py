@@ -117,7 +117,7 @@ async def test_tunnel_leaves_a_live_relay_that_delays_or_drops_its_traffic(delay
 
             leg.send = degraded_send
 
-        for leg in group[relay]._driver.final.forwarder.junction.legs.values():
+        for leg in group[relay]._driver.forwarder.junction.legs.values():
             degrade(leg.connection)
         await until(
             lambda: group.links("home1").get("home2", relay) != relay, "it moves", within_s=60

@@ -23,7 +23,6 @@ from gossipbook.cli.common.logs import (
 )
 from gossipbook.cli.prompt.session import Session
 from gossipbook.gossip.overlay.peering import NO_ROOM
-from gossipbook.peer.event_log import EventLog
 from gossipbook.peer.final.event_log import FinalLog
 from gossipbook.util.times import parse_time
 
@@ -78,16 +77,11 @@ def test_only_warnings_about_events_are_withheld_and_only_for_a_while(
     event: gb.PeerEvent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     configure("warning", as_json=True, file=None)
-    log = EventLog(ALICE.peer_id)
-
-    def log_event() -> None:
-        if not FinalLog(log, ALICE.peer_id, flood_watch=None).event(event, 0):
-            log.event(event, None, 0)
-
+    log = FinalLog(ALICE.peer_id, finality=None)
     with without_event_warnings():
-        log_event()
+        log.event(event, None, 0)
         LINKS.warning("not an event")
-    log_event()
+    log.event(event, None, 0)
     lines = [json.loads(line) for line in capsys.readouterr().err.splitlines()]
     assert [line["message"] for line in lines] == ["not an event", str(event)]
     assert not any(name.startswith("_") for name in lines[1])

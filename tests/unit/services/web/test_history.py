@@ -159,7 +159,7 @@ async def test_missing_ledger_block_gives_an_error_instead_of_a_shorter_page(
         await trade(peer, peer, 1)
         await pass_live_checkpoints(peer)
         await trade(peer, peer, 2)
-        monkeypatch.setattr(peer._driver.final.ledger, "load", no_peer_has_it)
+        monkeypatch.setattr(peer._driver.ledger, "load", no_peer_has_it)
         for route in (FILLS, f"{FILLS}&last=2", "GET /api/ledger?market=TEA&since=0"):
             reply = await api.request(route)
             assert reply.error == (503, "HistoryUnavailable")

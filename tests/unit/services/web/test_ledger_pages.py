@@ -82,9 +82,9 @@ async def fills(pages, **query):
 
 
 def count_loads(peer, monkeypatch):
-    loads, load = [], peer._driver.final.ledger.load
+    loads, load = [], peer._driver.ledger.load
     monkeypatch.setattr(
-        peer._driver.final.ledger, "load", lambda block: loads.append(block) or load(block)
+        peer._driver.ledger, "load", lambda block: loads.append(block) or load(block)
     )
     return loads
 
