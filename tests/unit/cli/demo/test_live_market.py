@@ -153,7 +153,7 @@ def test_without_witnesses_the_sides_of_a_partition_converge_on_one_root(monkeyp
             signal.raise_signal(signal.SIGINT)
 
     market = live_market.LiveMarket(
-        MARKETS[:1], NAMES[:5], gb.Link(), 1, show, opens=False, has_witnesses=False
+        MARKETS[:1], NAMES[:5], gb.Link(), 1, show, opens=False, max_witnesses=0
     )
     assert market.run() == signal.SIGINT
     here, there = re.findall(r"\b[0-9a-f]{8}\b", narration[5])
