@@ -22,9 +22,11 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.gossip.signing.first_state import FirstState
 from gossipbook.peer import inspection
+from gossipbook.peer.final.watermark import Watermark
 from gossipbook.replica.recovery_mark import WATERMARK_KEY
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import MAX_PEERS
+from gossipbook.storage.sqlite.store import OpenSqliteStore
 from gossipbook.util.birth_time import birth_ns
 from gossipbook.util.key_usage import record_networks
 
@@ -259,13 +261,30 @@ async def test_store_of_the_last_run_needs_no_roll_call(change):
         assert await seconds_to_submit(ann) < 3
 
 
+FULL_DISK_ERRORS = {Watermark: OSError, OpenSqliteStore: gb.WriteRolledBack}
+
+
+def fail_once(owner, monkeypatch):
+    """Let the next call of a class's ``write`` find the disk full."""
+    write = owner.write
+
+    def fail(*_):
+        monkeypatch.setattr(owner, "write", write)
+        raise FULL_DISK_ERRORS[owner]("no space left on device")
+
+    monkeypatch.setattr(owner, "write", fail)
+
+
+@pytest.mark.parametrize("failing", [None, *FULL_DISK_ERRORS])
 @virtual_time
-async def test_store_of_an_older_release_is_protected_from_its_first_start():
+async def test_store_of_an_older_release_is_protected_from_its_first_start(failing, monkeypatch):
     club = Club()
     await club.trade()
     forget_watermark()
+    if failing is not None:
+        fail_once(failing, monkeypatch)
     async with club.ann():
-        pass
+        await trio.sleep(5)
     time.sleep(FILE_TICK_S)
     shutil.copy(DISK / "ann.db", "copy.db")
     async with club.ann(store="copy.db") as ann:
