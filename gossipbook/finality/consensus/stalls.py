@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.events import (
+from gossipbook.gossip.framework.witness_events import (
     FinalityResumed,
     FinalityStalled,
     WitnessStatus,

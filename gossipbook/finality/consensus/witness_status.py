@@ -20,7 +20,7 @@ from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.genesis import time_at
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.events import FinalityStalled, WitnessStatus
+from gossipbook.gossip.framework.witness_events import FinalityStalled, WitnessStatus
 from gossipbook.gossip.interface import Absence, WitnessProblem
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.status_flags import StatusFlag

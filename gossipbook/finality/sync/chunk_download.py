@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from gossipbook.errors import ProtocolViolation
-from gossipbook.gossip.framework.events import SyncProgress
+from gossipbook.gossip.framework.witness_events import SyncProgress
 from gossipbook.gossip.overlay.flow_control import (
     Mark,
     Window,

@@ -7,6 +7,7 @@ shared outbox; ``peer/core/machine.py`` combines the components into one state m
 Modules, in reading order::
 
     inputs and outputs    interface.py, events.py, timers.py, outbox.py
+    events of finality    witness_events.py
     a component           component.py, config.py
     distrusting peers     decoding.py, claims.py
     batching shared work  write_queue.py, apply_scheduler.py

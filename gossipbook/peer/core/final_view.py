@@ -16,7 +16,7 @@ from gossipbook.finality.finality import Finality
 from gossipbook.finality.plans import Approvable, encode_approval, market_to_list
 from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.genesis import Market, ms_at
-from gossipbook.gossip.framework.events import FinalityStalled
+from gossipbook.gossip.framework.witness_events import FinalityStalled
 from gossipbook.identity import PeerId
 from gossipbook.ledger.order_fills import FillSearch
 from gossipbook.ledger.query import Query, Reading

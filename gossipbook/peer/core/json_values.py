@@ -187,7 +187,7 @@ _ADJUSTMENTS: dict[str, _Adjustment] = {
     "book.events.OrderStatus": _with_market,
     "book.events.Trade": _attributes("id"),
     "book.order_book.Book": _attributes("market", "bids", "asks", "orders", "root"),
-    "gossip.framework.events._DescribedEvent": _with_type,
+    "gossip.framework.events.DescribedEvent": _with_type,
     "genesis.market.Market": _attributes(without=("endowments",)),
     "ledger.query.LedgerPage": _ledger_page,
     "log.fork.ForkProof": _fork_proof,

@@ -20,7 +20,7 @@ from typing import override
 
 from gossipbook.errors import GossipbookError, OwnHeadUnconfirmed
 from gossipbook.finality.consensus.witness_status import ONLINE_US
-from gossipbook.gossip.framework.events import is_host_away
+from gossipbook.gossip.framework.witness_events import is_host_away
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.identity import short
 from gossipbook.peer.causes import RECOVERY, Causes, difference, lan_advice

@@ -10,7 +10,8 @@ import trio
 
 from gossipbook.book.payload import Instruction
 from gossipbook.gossip.framework import interface
-from gossipbook.gossip.framework.events import CommandsVoided, Event
+from gossipbook.gossip.framework.events import CommandsVoided
+from gossipbook.gossip.framework.witness_events import Event
 from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.peer.driver import Driver, Resources
 from gossipbook.peer.final.event_log import FinalLog

@@ -21,21 +21,19 @@ import trio
 from gossipbook.finality.finality import Finality
 from gossipbook.finality.signing.fair_share import THROTTLED
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
-from gossipbook.gossip.framework.events import (
+from gossipbook.gossip.framework.events import CommandsVoided, FellBehind, ForkProven
+from gossipbook.gossip.framework.interface import Address, Warn
+from gossipbook.gossip.framework.witness_events import (
     ApprovalRequested,
-    CommandsVoided,
-    FellBehind,
     FinalityResumed,
     FinalityStalled,
     FloodDetected,
-    ForkProven,
     ListingOverruled,
     MembersChanged,
     NetworkContinued,
     PeerEvent,
     SyncProgress,
 )
-from gossipbook.gossip.framework.interface import Address, Warn
 from gossipbook.identity import PeerId, short
 from gossipbook.peer.event_log import IS_EVENT, EventLog
 from gossipbook.util.lasting_problems import Problem

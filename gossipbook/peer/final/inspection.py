@@ -16,13 +16,13 @@ from gossipbook.finality.replica.roster import RosterProposal
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.genesis import Market, time_at
-from gossipbook.gossip.framework.events import (
-    CommandsVoided,
+from gossipbook.gossip.framework.events import CommandsVoided
+from gossipbook.gossip.framework.interface import PUBLIC
+from gossipbook.gossip.framework.witness_events import (
     FloodDetected,
     WitnessStatus,
     is_merely_unlinked,
 )
-from gossipbook.gossip.framework.interface import PUBLIC
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.gossip.signing.guard import OTHER_COPY
 from gossipbook.identity import PeerId

@@ -7,11 +7,10 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from gossipbook.gossip.framework.events import (
-    CommandsVoided,
+from gossipbook.gossip.framework.events import CommandsVoided, PeerUp
+from gossipbook.gossip.framework.witness_events import (
     NetworkContinued,
     PeerEvent,
-    PeerUp,
     is_merely_unlinked,
 )
 from gossipbook.peer import inspection

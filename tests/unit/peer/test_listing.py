@@ -11,7 +11,7 @@ from support.users_store import PickledStore
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.framework.events import markets_changed
+from gossipbook.gossip.framework.witness_events import markets_changed
 
 pytestmark = virtual_time
 

@@ -10,7 +10,7 @@ import gossipbook as gb
 from gossipbook.finality.consensus.messages import Seals, Votes
 from gossipbook.finality.consensus.witness_status import WIRE_PROBLEMS, CannotVote
 from gossipbook.genesis import EPOCH
-from gossipbook.gossip.framework.events import LAST_RESORT, can_recover
+from gossipbook.gossip.framework.witness_events import LAST_RESORT, can_recover
 
 
 def problems(cluster: gb.sim.Cluster, at: int) -> list[str | None]:

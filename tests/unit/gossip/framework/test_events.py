@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossipbook.gossip.framework.events import FinalityStalled, WitnessStatus
+from gossipbook.gossip.framework.witness_events import FinalityStalled, WitnessStatus
 from gossipbook.identity import PeerId
 
 
