@@ -21,6 +21,7 @@ import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._logs import AUTHORS, Log
 from gossipbook.book.payload import to_instructions
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.genesis import ms_at
 from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import LogFile
@@ -88,7 +89,7 @@ async def _measure(
         open_guest(store=gb.MemoryStore(), transport=network.transport("guest")) as guest,
     ):
         await host.wait_until_closed(rounds[-1])  # after a restart, this needs a linked member
-        assert host.replica.final_trade_count() == count * len(TRADERS) // 2
+        assert as_sealed(host.replica).final_trade_count() == count * len(TRADERS) // 2
         await _halt(host, first)  # its checkpoint still has rounds that traded in its interval
         await gb.wait_until_equal([host, guest])
         await trio.sleep(WINDOW_S)

@@ -21,9 +21,10 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._orders import crossing_order
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.log.seal import STATE, SealId, Vote
 from gossipbook.peer.core.machine import GossipProtocol
-from gossipbook.replica.checkpoint import parse_checkpoint
+from gossipbook.replica.latest_seal import parse_checkpoint
 from gossipbook.replica.stored import Write
 from gossipbook.sim import Cluster
 from gossipbook.storage.sqlite.database import LogFile
@@ -44,7 +45,7 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     gc.freeze()  # a real peer's collector does not visit the objects of eleven others
     try:
         return {
-            "retained": len(old.peers[0].replica.checkpoints),
+            "retained": len(as_sealed(old.peers[0].replica).checkpoints),
             "start_cpu_s": trio.run(_start_cpu_s, old),
             "times_new": _order_ratio(old, new, settings["orders"]),
             **_join(old),
@@ -78,7 +79,10 @@ def _market(seed: int, *, signed: int, resting: int) -> Cluster:
 
 def _signed_past(cluster: Cluster, *, pairs: int) -> Write:
     """Return the store of an empty market whose handovers have all been pruned."""
-    checkpoint, network_id = cluster.peers[0].replica.checkpoints[-1], cluster.genesis.network_id
+    checkpoint, network_id = (
+        as_sealed(cluster.peers[0].replica).checkpoints[-1],
+        cluster.genesis.network_id,
+    )
     everybody = checkpoint.witnesses
     fewer = tuple(key for key in everybody if key != cluster.peers[WITNESSES - 1].peer_id)
     chain = []

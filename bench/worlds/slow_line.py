@@ -7,6 +7,7 @@ import trio
 import gossipbook as gb
 from bench.worlds import Measures
 from bench.worlds._homes import TIMEOUT_S, in_virtual_time, link_of, open_group
+from gossipbook.finality.replica.replica import as_sealed
 
 SETTINGS: dict[str, Any] = {"resting": 32_768, "kbit_per_s": 256, "round_trip_ms": 300}
 
@@ -27,7 +28,7 @@ async def _measure(settings: dict[str, Any], seed: int) -> Measures:
         for _ in range(settings["resting"] // len(OFFERS)):
             await server.place(OFFERS)
         await trio.sleep(5)
-        size_bytes = sum(map(len, server.running.replica.checkpoints[-1].parts))
+        size_bytes = sum(map(len, as_sealed(server.running.replica).checkpoints[-1].parts))
         began_s = trio.current_time()
         newcomer = await group.open(1)
         with trio.fail_after(TIMEOUT_S):

@@ -9,12 +9,12 @@ in lower layers, ``sole_witness_of`` gives the definition.
 
 from dataclasses import dataclass
 
+from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
 from gossipbook.gossip.framework.claims import CLAIM_PAUSE_US
 from gossipbook.identity import PeerId
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.membership import sole_witness_of
-from gossipbook.replica.replica import Replica
 
 MAX_HUB_MEMBERS = 32
 """Up to this many members all stay linked to a sole witness: a class, on an ordinary uplink."""
@@ -25,7 +25,7 @@ class SoleWitness:
     """One peer's view of the sole witness, who may be that peer itself."""
 
     _own_id: PeerId
-    _replica: Replica
+    _replica: SealedReplica
 
     @property
     def key(self) -> PeerId | None:

@@ -9,6 +9,6 @@ Modules, in reading order::
     the logs of one key            ids.py
     a summary of all logs          frontier.py
     time and the total order       clock.py, merge.py
-    equivocation                   fork.py, void_entries.py
+    equivocation                   fork.py
     seals, votes and certificates  seal.py
 """

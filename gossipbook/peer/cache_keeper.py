@@ -97,7 +97,7 @@ def cache_keeper(
     store: Store, opened: OpenStore, driver: Driver, nursery: trio.Nursery
 ) -> CacheKeeper | None:
     """Return the keeper of the cache, if the store has one and the replica packs."""
-    packer = driver.protocol.replica.packer
+    packer = driver.protocol.packer
     if packer is None or not abilities_of(store).has_cache:
         return None
     return CacheKeeper(driver, packer, cast("OpenSqliteStore", opened), nursery)

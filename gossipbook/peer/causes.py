@@ -124,7 +124,7 @@ class Causes:
             return download._replace(call=call)
         if submission and (obstacle := protocol.submit_obstacle()):
             return self._cannot_sign(obstacle)._replace(call=submission)
-        if wait and protocol.replica.packer is not None and protocol.replica.packer.is_replaying:
+        if wait and protocol.packer is not None and protocol.packer.is_replaying:
             return REPLAY._replace(call=wait)
         own_cause = self._driver.waits.own_cause()
         if own_cause is not None and own_cause.comes_first:

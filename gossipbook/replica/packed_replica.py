@@ -16,14 +16,12 @@ from gossipbook.log.ids import LogId
 from gossipbook.log.merge import merge_key
 from gossipbook.log.pages import PackedPrefix
 from gossipbook.replica.applied import MarketProgress
-from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.divergence.book_recheck import Recheck
 from gossipbook.replica.divergence.cuts import SecondCuts
 from gossipbook.replica.latest_seal import LatestSeal
 from gossipbook.replica.listed_markets import ListedMarkets
 from gossipbook.replica.market import MarketReplica, ReplicaSettings, Update
-from gossipbook.replica.membership import Membership
-from gossipbook.replica.packed.packer import Packer
+from gossipbook.replica.packed.packer import Moment, Packer
 from gossipbook.replica.packed.summary import Summary
 from gossipbook.replica.queries import Queries
 from gossipbook.replica.replica import Added, Replica
@@ -33,8 +31,6 @@ from gossipbook.replica.stored import NEVER, PagedState, StoredState
 class PackedReplica(Replica):
     """A replica whose packer sees every change before and after the live markets apply it."""
 
-    packer: Packer
-
     def __init__(
         self,
         genesis: Genesis,
@@ -43,9 +39,7 @@ class PackedReplica(Replica):
         owner: PeerId | None = None,
     ) -> None:
         super().__init__(genesis, settings, owner=owner)
-        self._begin(
-            Checkpoint.of(genesis), LatestSeal(Membership.of(genesis)), ListedMarkets(self.genesis)
-        )
+        self._begin(LatestSeal(genesis), ListedMarkets(self.genesis))
         self.packer = Packer(
             logs=self.logs,
             frontier=self.frontier,
@@ -176,6 +170,10 @@ class PackedReplica(Replica):
         updates = self._apply_to_markets(now_us, local_ms, at_once=at_once)
         return updates + self.packer.follow(self.moment(now_us, local_ms), at_once=at_once)
 
+    def moment(self, now_us: int, local_ms: int) -> Moment:
+        """Return what the ``packer`` needs for a step at this time."""
+        return Moment(now_us, local_ms, self.cuts.record_from(local_ms), self.emits_updates)
+
     def _on_applied(self, market: MarketReplica) -> None:
         # No seal keeps these replays short, so the pause must pay for their real duration.
         if market.latest_rollback_cost > self.settings.free_undo:
@@ -200,3 +198,8 @@ class PackedReplica(Replica):
         if self.packer.is_old:
             self.packer.set_aside([recheck.market.index], local_ms=0)
         return super().heal(recheck)
+
+
+def packer_of(replica: Replica) -> Packer | None:
+    """Return what packs a replica's old history; None if that is sealed instead."""
+    return replica.packer if isinstance(replica, PackedReplica) else None

@@ -1,10 +1,15 @@
 """Ledger blocks in memory, for stores that have no ledger of their own."""
 
+from __future__ import annotations
+
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import trio
 
-from gossipbook.ledger.tree import LedgerBlock
+if TYPE_CHECKING:
+    from gossipbook.ledger.tree import LedgerBlock
+
 
 MAX_BYTES = 64 << 20
 """The default capacity of an in-memory ledger: about two million trades."""

@@ -6,6 +6,7 @@ from decimal import MAX_PREC, localcontext
 from reference.replay import Replay, replay_of
 
 import gossipbook as gb
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.genesis import time_at
 from gossipbook.ledger.tree import Reference, decode_block
 from gossipbook.peer.core.view import PeerView
@@ -94,7 +95,7 @@ def check_outcomes(peer: PeerView, replay: Replay) -> None:
 
 def _retains(peer: PeerView, actual: list, expected: list) -> bool:
     """Return whether the lists are equal, except for old items that a checkpoint has pruned."""
-    may_prune = peer.replica.checkpoints[-1].number > 0
+    may_prune = checkpoints_of(peer.replica)[-1].number > 0
     return actual == (expected[len(expected) - len(actual) :] if may_prune else expected)
 
 
@@ -108,7 +109,7 @@ def check_ledger(peer: SimulatedPeer, replay: Replay) -> None:
 
 def missing_blocks(peer: SimulatedPeer) -> list[Reference]:
     """Return the blocks of the peer's latest checkpoint that are not on its disk."""
-    extension = peer.replica.checkpoints[-1].extension
+    extension = checkpoints_of(peer.replica)[-1].extension
     unread = [root for ledger in extension.ledgers for root in ledger.roots] if extension else []
     missing = []
     while unread:

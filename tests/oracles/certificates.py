@@ -1,5 +1,6 @@
 """Checks that each certificate that a correct peer holds would convince another peer."""
 
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.log.seal import votes_needed
 from gossipbook.sim import Cluster
 
@@ -8,7 +9,7 @@ def check_certificates(cluster: Cluster) -> None:
     verified = set()
     check_checkpoint_certificates(cluster, verified)
     for peer in cluster.correct_peers:
-        genesis, checkpoints = peer.network, peer.replica.checkpoints
+        genesis, checkpoints = peer.network, checkpoints_of(peer.replica)
         for final in peer.final_seals:
             number = final.seal.number
             witnesses = [kept for kept in checkpoints if kept.number < number][-1].witnesses
@@ -27,7 +28,7 @@ def check_checkpoint_certificates(cluster: Cluster, verified: set) -> None:
         for number, certificate in known.certificates.items():
             if certificate.votes and certificate not in verified:
                 # A certificate can arrive before that of an earlier change of witnesses.
-                local = {kept.number: kept.signers for kept in peer.replica.checkpoints}
+                local = {kept.number: kept.signers for kept in checkpoints_of(peer.replica)}
                 signers = local.get(number) or known.signers_of(number)
                 is_valid = certificate.is_certified(peer.network, signers)
                 assert is_valid, f"{peer} has an invalid certificate of checkpoint {number}"

@@ -14,7 +14,7 @@ from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import BUY, SELL
 from gossipbook.finality.replica.seal_cuts import SealCuts
 from gossipbook.genesis import time_at
-from gossipbook.replica.approval_payload import NO_OP_APPROVAL
+from gossipbook.log.entry import NO_OP_APPROVAL
 from gossipbook.replica.market import MarketReplica
 
 HOST, GUEST, OTHER = range(3)

@@ -10,7 +10,8 @@ from gossipbook.finality.messages import decode_message, encode_message, kind_of
 from gossipbook.gossip.framework.config import MAX_FRAME_BYTES
 from gossipbook.log.seal import STATE, Vote
 from gossipbook.peer.core.machine import GossipProtocol
-from gossipbook.replica.checkpoint import CheckpointCertificate, parse_checkpoint
+from gossipbook.replica.checkpoint import CheckpointCertificate
+from gossipbook.replica.latest_seal import parse_checkpoint
 
 ANN, BOB, OLD, GUEST, LATE = range(5)
 

@@ -5,8 +5,8 @@ from unittest.mock import patch
 
 from gossipbook.finality.consensus import activation
 from gossipbook.finality.consensus.activation import Activation
+from gossipbook.log.entry import NO_OP_APPROVAL
 from gossipbook.log.seal import LEVEL
-from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 
 
 def starting_at_level_1():

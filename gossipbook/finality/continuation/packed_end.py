@@ -50,9 +50,8 @@ class EndingReplica(SealedReplica):
         """A key may still have several logs."""
         return Replica.may_write(self, author)
 
-    def forked_authors(self) -> list[LogId]:
+    def _on_fork(self, author: LogId) -> None:
         """A fork still ends only one log, and leaves its key open."""
-        return []
 
     def take_over(self, packed: PackedReplica, checkpoint: Checkpoint) -> None:
         """Start from a checkpoint of a packed replica's logs, and decode all later entries."""
@@ -76,7 +75,7 @@ def sealable(
     the replica has yet to commit the seal. Otherwise ``on_entry`` gets those with client ids.
     """
     ending = EndingReplica(packed.genesis, packed.settings, owner=packed.owner)
-    checkpoint = packed.checkpoints[0]
+    checkpoint = Checkpoint.of(packed.genesis)
     if seal.logs and _is_checkpoint_due_after(seal, packed):
         checkpoint = _checkpoint_after(seal, packed, progress, on_entry)
         markets = packed_markets(packed, is_sealed=True)
@@ -94,7 +93,7 @@ def _is_checkpoint_due_after(seal: Seal, replica: Replica) -> bool:
 def _checkpoint_after(
     seal: Seal, replica: Replica, progress: Progress | None, on_entry: OnEntry
 ) -> Checkpoint:
-    genesis, (first,) = replica.genesis, replica.checkpoints
+    genesis, first = replica.genesis, Checkpoint.of(replica.genesis)
     state = replace(
         first.state(genesis),
         seal_id=seal.id,

@@ -47,6 +47,7 @@ All values are offsets from this machine's clock.
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import NamedTuple
 
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.finality.sole_witness import SoleWitness
 from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
 from gossipbook.gossip.framework.component import Context
@@ -130,7 +131,7 @@ class WitnessClockSync(ClockSync):
         super().__init__(
             context, apply_scheduler=apply_scheduler, links=links, member_links=member_links
         )
-        self._sole_witness = SoleWitness(context.own_id, context.replica)
+        self._sole_witness = SoleWitness(context.own_id, as_sealed(context.replica))
         self._witness_links = witness_links
         self._has_volunteers = is_volunteer  # whether any member is known to run the autopilot
         self._estimate = Estimate()

@@ -6,8 +6,9 @@ roster. These differ between peers, and no replicated decision may read them.
 Modules, in reading order::
 
     seals                 replica.py, sealed.py, seal_builder.py
+    sealed logs           sealable_log.py, void_entries.py
     checkpoints           checkpointer.py, checkpointed_history.py, history/, trust_chain.py
-    reading               queries.py, checkpoint_reads.py, closes.py
+    reading               queries.py, checkpoint_reads.py, closes.py, own_orders.py
     members and markets   roster.py, revisions/
     detecting corruption  seal_cuts.py, recomputation.py
 """

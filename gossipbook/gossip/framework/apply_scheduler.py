@@ -12,6 +12,7 @@ With witnesses, entries also wait for their seals (``finality/gossip/tail.py``).
 from gossipbook.gossip.framework.component import Component, Context
 from gossipbook.gossip.framework.events import Divergence, ForkProven
 from gossipbook.gossip.framework.write_queue import WriteQueue
+from gossipbook.replica.packed_replica import PackedReplica, packer_of
 
 LONGEST_HOLD_US = 60_000_000
 """The maximum delay of the timers that wait for a future-dated entry or for an order's expiry. The
@@ -36,8 +37,9 @@ class ApplyScheduler(Component):
         self._applied_us = 0
         self._batch_us = self._config.settle_unwatched_us  # for books without a subscriber
         self._unreported_forks: list[ForkProven] = []
-        if (packer := context.replica.packer) is not None:
-            packer.on_repair = self.schedule
+        self._packer = packer_of(context.replica)
+        if self._packer is not None:
+            self._packer.repair_callbacks.append(self.schedule)
         outbox = context.outbox
         outbox.add_timer("apply", self._apply_due)
         outbox.add_timer("replay", self._step_replay)
@@ -69,7 +71,7 @@ class ApplyScheduler(Component):
 
     def _step_replay(self) -> None:
         replica, outbox = self._replica, self._outbox
-        assert replica.packer is not None, "only packed history is replayed in steps"
+        assert isinstance(replica, PackedReplica), "only packed history is replayed in steps"
         for update in replica.packer.step(replica.moment(outbox.now_us, outbox.local_ms)):
             outbox.emit(update)
         self._after_matching()
@@ -83,14 +85,13 @@ class ApplyScheduler(Component):
             forks, self._unreported_forks = self._unreported_forks, []
             for fork in forks:
                 self.report_fork(fork)
-        if replica.packer is not None and replica.packer.is_replaying:
+        if self._packer is not None and self._packer.is_replaying:
             self._outbox.after("replay", 1)  # not 0, so that other tasks run first
         self.schedule()
 
     def report_fork(self, fork: ForkProven) -> None:
         """Emit this event once a read of the books would lack the void entries."""
-        packer = self._replica.packer
-        if packer is not None and packer.is_voiding(fork.proof.author):
+        if self._packer is not None and self._packer.is_voiding(fork.proof.author):
             self._unreported_forks.append(fork)
         else:
             self._outbox.emit(fork)

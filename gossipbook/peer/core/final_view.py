@@ -14,6 +14,7 @@ from gossipbook.errors import HistoryForgotten, UsageError
 from gossipbook.finality.approvals.approving import pending_listings, why_pending
 from gossipbook.finality.finality import Finality
 from gossipbook.finality.plans import Approvable, encode_approval, market_to_list
+from gossipbook.finality.replica.own_orders import exposure_of
 from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.genesis import Market, ms_at
 from gossipbook.gossip.framework.witness_events import FinalityStalled
@@ -31,6 +32,8 @@ class FinalView:
     """The reads of one peer in a network with witnesses. It has no state of its own.
     ``current_replica`` is the peer's way to apply pending entries before a read.
     """
+
+    exposure_of = staticmethod(exposure_of)
 
     def __init__(self, finality: Finality, current_replica: Callable[..., Replica]) -> None:
         self.finality = finality

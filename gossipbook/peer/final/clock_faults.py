@@ -4,6 +4,7 @@ the clocks of this witness and its links form two halves, so nobody is outvoted
 this member's time is ahead of the witnesses', or seems so if it has no link to one
 """
 
+from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.gossip.framework.events import describe_offset
 from gossipbook.log.clock import MAX_CORRECTION_US, MAX_GAP_US
 from gossipbook.peer.core.view import PeerView
@@ -55,7 +56,7 @@ def _presumed_lead(peer: PeerView) -> str | None:
     witnesses = sealed.membership.witnesses
     if not witnesses or peer.peer_id in witnesses or any(map(protocol.link_to, witnesses)):
         return None
-    waiting = peer.replica.first_unsealed(peer.replica.log_id_of(peer.peer_id))
+    waiting = as_sealed(peer.replica).first_unsealed(peer.replica.log_id_of(peer.peer_id))
     if waiting is None or waiting.time_ms <= sealed.time_ms:
         return None
     waited_us = (protocol.present_ms - waiting.time_ms) * 1_000

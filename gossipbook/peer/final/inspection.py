@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from gossipbook.book.commands import OrderId
 from gossipbook.finality.replica.closes import is_halted_for_good
-from gossipbook.finality.replica.replica import SealedReplica, as_sealed
+from gossipbook.finality.replica.replica import SealedReplica, as_sealed, checkpoints_of
 from gossipbook.finality.replica.roster import RosterProposal
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
@@ -179,7 +179,7 @@ def sole_hub(peer: PeerView) -> PeerId | None:
 
 def unresolved_keys(peer: PeerView) -> list[PeerId]:
     """Return the retired keys of which it is unknown whether they have a successor."""
-    return peer.replica.unstated_keys()
+    return replica.unstated_keys() if isinstance(replica := peer.replica, SealedReplica) else []
 
 
 def roster_proposals(peer: PeerView) -> list[RosterProposal]:
@@ -317,11 +317,11 @@ def latest_pruned_trade(peer: PeerView, symbol: str) -> datetime | None:
 
 
 def first_checkpoint(peer: PeerView) -> Checkpoint:
-    return peer.replica.checkpoints[0]
+    return checkpoints_of(peer.replica)[0]
 
 
 def latest_checkpoint(peer: PeerView) -> tuple[Checkpoint, TradeTotals]:
-    checkpoint = peer.replica.checkpoints[-1]
+    checkpoint = checkpoints_of(peer.replica)[-1]
     totals = as_sealed(peer.replica).pruned_history.totals_at(checkpoint.number)
     assert totals is not None, "a retained checkpoint has no trade totals"
     return checkpoint, totals

@@ -19,7 +19,7 @@ from gossipbook.peer.final.invitation import Invitation
 from gossipbook.peer.final.inviter import RETIRED
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.peer.folder.resuming import Member
-from gossipbook.replica.checkpoint import parse_checkpoint
+from gossipbook.replica.latest_seal import parse_checkpoint
 from gossipbook.transport.handshake import OtherRelease
 from gossipbook.transport.join_exchange import ask_inviter
 from gossipbook.transport.join_frames import Refusal, Reply, Waiting, Welcome

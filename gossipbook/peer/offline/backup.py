@@ -19,7 +19,8 @@ from gossipbook.errors import StoreError
 from gossipbook.peer.offline.stored_peer import existing_store, open_copy
 from gossipbook.storage.environment import explain
 from gossipbook.storage.sqlite.archive import archive_files
-from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+from gossipbook.storage.sqlite.files import ledger_path
+from gossipbook.storage.sqlite.ledger_file import LedgerFile
 from gossipbook.storage.sqlite.snapshot import copy_database
 from gossipbook.storage.sqlite.store import references_blocks
 from gossipbook.util.disk import PRIVATE_MODE, sync_descriptor, sync_folder

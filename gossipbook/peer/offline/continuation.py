@@ -29,8 +29,8 @@ from gossipbook.replica.stored import StoredState, Write
 from gossipbook.storage.environment import explain
 from gossipbook.storage.member_names import load_member_names
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.files import absolute
-from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+from gossipbook.storage.sqlite.files import absolute, ledger_path
+from gossipbook.storage.sqlite.ledger_file import LedgerFile
 from gossipbook.storage.sqlite.reader import owner_of
 from gossipbook.util.disk import remove_drafts, sync_descriptor, writing
 from gossipbook.util.plain import plain_arguments

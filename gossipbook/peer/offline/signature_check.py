@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from gossipbook.errors import BadSignature
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.finality.replica.trust_chain import is_placeholder, proven
 from gossipbook.identity import short
 from gossipbook.log.entry import signature_is_valid
@@ -36,7 +37,7 @@ def check_signatures(peer: StoredPeer, *, progress: Progress | None = None) -> S
 
 def is_complete(peer: StoredPeer) -> bool:
     """Return whether the loaded history starts at the genesis."""
-    return peer.replica.checkpoints[0].number == peer.genesis.first_seal
+    return checkpoints_of(peer.replica)[0].number == peer.genesis.first_seal
 
 
 def _bad_signatures(peer: StoredPeer, progress: Progress | None) -> list[str]:
@@ -80,7 +81,7 @@ def _check_checkpoints(peer: StoredPeer) -> tuple[list[str], bool]:
     ]
     computed = {
         checkpoint.number: unsigned_certificate(checkpoint)
-        for checkpoint in peer.replica.checkpoints
+        for checkpoint in checkpoints_of(peer.replica)
     }
     retained = [signed for signed in known if signed.number in computed]
     problems += [

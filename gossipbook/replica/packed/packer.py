@@ -91,7 +91,7 @@ class Packer:
         self.own_calls = PackedCalls()
         self.cached_count = 0
         """The number of commands that the start has taken from a summary."""
-        self.on_repair: Callable[[], None] = lambda: None
+        self.repair_callbacks: list[Callable[[], None]] = []
         """Called when a read has repaired a market, which leaves work for ``follow``."""
         self.between_steps: Callable[[], None] | None = None
         """Called within the long calls of a start."""
@@ -418,7 +418,8 @@ class Packer:
 
     def _repair_for_read(self, live: MarketReplica, error: Exception) -> None:
         self._unreported.append(self._repairs.after_history_error(live, error))
-        self.on_repair()
+        for callback in self.repair_callbacks:
+            callback()
 
     def _repair(
         self, live: MarketReplica, sound: Segments, lengths: Mapping[LogId, int]

@@ -45,31 +45,121 @@ _COPY_SUFFIX = r"(\.(until|damaged)-\d+(-\d+)?)+$"
 _UNTIL_SUFFIX = r"\.until-(\d+)(?:-\d+)?"
 
 
+class Survey(NamedTuple):
+    """The extent of the archive in a store."""
+
+    oldest_seal: int | None
+    """The lowest seal number among the valid archived seals and votes; None if there are none."""
+    entry_count: int
+    corrupt_count: int
+    """The number of rows of ``sealing`` with a wrong checksum."""
+
+
+class Archive:
+    """The archive of one store."""
+
+    def __init__(self, store: Path, genesis: Genesis, peer_id: PeerId) -> None:
+        self._store = store
+        self._genesis = genesis
+        self._peer_id = peer_id
+        self._network_tag = genesis.network_id.hex()[:8]
+
+    def base_path(self, number: int) -> Path:
+        """Return the path of the base file for the checkpoint at seal ``number``."""
+        return Path(f"{_original(self._store)}.base-{number}-{self._network_tag}")
+
+    def read_bases(self) -> list[Checkpoint]:
+        """Return the checkpoints in the valid base files, oldest first. Raises OSError and
+        sqlite3.Error if a file cannot be read.
+        """
+        bases = []
+        for _, path in _numbered_siblings(self._store, rf"\.base-(\d+)-{self._network_tag}"):
+            with (
+                suppress(StoreError),
+                ignoring_damage(),
+                closing(connect_exclusively(path, immutable=True)) as connection,
+            ):
+                loaded = Reader(connection, path, self._genesis, self._peer_id).read_all(
+                    WAL_VERSIONS
+                )
+                if loaded.checkpoint is not None:
+                    bases.append(loaded.checkpoint)
+        return bases
+
+    def copy_path(self, connection: sqlite3.Connection, number: int) -> Path:
+        """Return the path for a copy of the store. ``number`` is the store's latest seal.
+
+        The path of an existing copy is reused only if the store contains all of that copy's
+        history, as after an interrupted copy. Other copies must not be overwritten: a copy from
+        another network, or from before a state sync, can end at the same seal number.
+        """
+        first = Path(f"{self._store}.until-{number}")
+        paths = chain([first], (Path(f"{first}-{attempt}") for attempt in count(2)))
+        return next(path for path in paths if not path.exists() or _is_contained(path, connection))
+
+    def survey(self, connection: sqlite3.Connection, checkpoint: Checkpoint | None) -> Survey:
+        """Measure the archive (the rows before the checkpoint). Reads the whole file."""
+        if checkpoint is None:
+            return Survey(None, 0, 0)
+        oldest, corrupt_count = None, 0
+        for row in salvage_rows(connection, "sealing"):
+            if not is_valid(*row):
+                corrupt_count += 1
+                continue
+            _, kind, number, *_ = row
+            if kind != FORK_BRANCH and number <= checkpoint.number:
+                oldest = number if oldest is None else min(oldest, number)
+        ends = _archived_seqs(_valid_authors(connection), checkpoint)
+        entry_count = sum(_is_archived(row, ends) for row in salvage_entries(connection, {}))
+        return Survey(oldest, entry_count, corrupt_count)
+
+    def holds_seal_of(self, connection: sqlite3.Connection, checkpoint: Checkpoint) -> bool:
+        """Return whether the file still holds the seal at which the checkpoint was taken. Pruning
+        and state sync delete that seal.
+        """
+        seal_id = checkpoint.state(self._genesis).seal_id
+        rows = connection.execute("SELECT * FROM sealing WHERE id = ?", (seal_id,))
+        valid_rows = (row for row in rows if is_valid(*row))
+        return any(kind == SEAL for _, kind, *_ in valid_rows)
+
+    def copy_rows(
+        self,
+        *,
+        source: sqlite3.Connection,
+        target: sqlite3.Connection,
+        checkpoint: Checkpoint,
+        authors: Mapping[LogId, AuthorRow],
+    ) -> bool:
+        """Copy the rows before ``checkpoint`` from a corrupt file into its replacement.
+        ``authors`` describes the logs in the replacement. Return whether the copied archive is
+        non-empty and has a gap.
+
+        Entries are copied without verification, and are verified when the archive is read. Each
+        checksum depends on the previous entry, so every entry after a corrupt one would look
+        corrupt here.
+        """
+        starts = [Checkpoint.of(self._genesis), *self.read_bases()]
+        owners = _identify_authors(source, self._genesis, checkpoint, starts)
+        target.execute("BEGIN IMMEDIATE")
+        target.executemany(
+            "INSERT OR REPLACE INTO sealing VALUES (?, ?, ?, ?, ?)",
+            (row for row in salvage_rows(source, "sealing") if is_valid(*row)),
+        )
+        ends = _archived_seqs(owners, checkpoint)
+        rows = (row for row in salvage_entries(source, ends) if _is_archived(row, ends))
+        for row, following in pairwise(chain(rows, [(None, None)])):
+            number, seq, *rest = row
+            # If a corrupt seq collides with a valid row, keep the row that is followed by seq + 1.
+            conflict = "REPLACE" if following[:2] == (number, seq + 1) else "IGNORE"
+            target.execute(
+                f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+                (authors[owners[number]].number, seq, *rest),
+            )
+        target.execute("COMMIT")
+        return _has_gap(source, target, checkpoint, authors, starts)
+
+
 # ---------------------------------------------------------------- files
-
-
-def base_path(store: Path, genesis: Genesis, number: int) -> Path:
-    """Return the path of the base file for the checkpoint at seal ``number``. A base file holds the
-    checkpoint from which an archive is replayed.
-    """
-    return Path(f"{_original(store)}.base-{number}-{genesis.network_id.hex()[:8]}")
-
-
-def read_bases(store: Path, genesis: Genesis, peer_id: PeerId) -> list[Checkpoint]:
-    """Return the checkpoints in the valid ``STORE.base-*`` files, oldest first. The archive can be
-    replayed from these checkpoints. Raises OSError and sqlite3.Error if a file cannot be read.
-    """
-    bases = []
-    for _, path in _numbered_siblings(store, rf"\.base-(\d+)-{genesis.network_id.hex()[:8]}"):
-        with (
-            suppress(StoreError),
-            ignoring_damage(),
-            closing(connect_exclusively(path, immutable=True)) as connection,
-        ):
-            loaded = Reader(connection, path, genesis, peer_id).read_all(WAL_VERSIONS)
-            if loaded.checkpoint is not None:
-                bases.append(loaded.checkpoint)
-    return bases
 
 
 def earlier_copies(store: Path, number: int) -> list[Path]:
@@ -85,18 +175,6 @@ def archive_files(store: Path) -> list[Path]:
     suffixes = (r"\.base-(\d+)-[0-9a-f]{8}", _UNTIL_SUFFIX)
     found = [path for suffix in suffixes for _, path in _numbered_siblings(store, suffix)]
     return [path for path in found if path != store]
-
-
-def copy_path(store: Path, connection: sqlite3.Connection, number: int) -> Path:
-    """Return the path for a copy of the store. ``number`` is the store's latest seal.
-
-    The path of an existing copy is reused only if the store contains all of that copy's history, as
-    after an interrupted copy. Other copies must not be overwritten: a copy from another network, or
-    from before a state sync, can end at the same seal number.
-    """
-    first = Path(f"{store}.until-{number}")
-    paths = chain([first], (Path(f"{first}-{attempt}") for attempt in count(2)))
-    return next(path for path in paths if not path.exists() or _is_contained(path, connection))
 
 
 def _is_contained(copy: Path, connection: sqlite3.Connection) -> bool:
@@ -137,82 +215,6 @@ def _numbered_siblings(store: Path, suffix: str) -> list[tuple[int, Path]]:
 
 
 # ---------------------------------------------------------------- rows
-
-
-class Survey(NamedTuple):
-    """The extent of the archive in a store."""
-
-    oldest_seal: int | None
-    """The lowest seal number among the valid archived seals and votes; None if there are none."""
-    entry_count: int
-    corrupt_count: int
-    """The number of rows of ``sealing`` with a wrong checksum."""
-
-
-def survey(connection: sqlite3.Connection, checkpoint: Checkpoint) -> Survey:
-    """Measure the archive (the rows before the checkpoint). Reads the whole file."""
-    oldest, corrupt_count = None, 0
-    for row in salvage_rows(connection, "sealing"):
-        if not is_valid(*row):
-            corrupt_count += 1
-            continue
-        _, kind, number, *_ = row
-        if kind != FORK_BRANCH and number <= checkpoint.number:
-            oldest = number if oldest is None else min(oldest, number)
-    ends = _archived_seqs(_valid_authors(connection), checkpoint)
-    entry_count = sum(_is_archived(row, ends) for row in salvage_entries(connection, {}))
-    return Survey(oldest, entry_count, corrupt_count)
-
-
-def holds_seal_of(connection: sqlite3.Connection, genesis: Genesis, checkpoint: Checkpoint) -> bool:
-    """Return whether the file still holds the seal at which the checkpoint was taken. Pruning and
-    state sync delete that seal.
-    """
-    seal_id = checkpoint.state(genesis).seal_id
-    rows = connection.execute("SELECT * FROM sealing WHERE id = ?", (seal_id,))
-    valid_rows = (row for row in rows if is_valid(*row))
-    return any(kind == SEAL for _, kind, *_ in valid_rows)
-
-
-# ---------------------------------------------------------------- repair
-
-
-def copy_archive(
-    *,
-    source: sqlite3.Connection,
-    target: sqlite3.Connection,
-    genesis: Genesis,
-    checkpoint: Checkpoint,
-    authors: Mapping[LogId, AuthorRow],
-    bases: Sequence[Checkpoint],
-) -> bool:
-    """Copy the rows before ``checkpoint`` from a corrupt file into its replacement. ``authors``
-    describes the logs in the replacement. Return whether the copied archive is non-empty and has a
-    gap.
-
-    Entries are copied without verification, and are verified when the archive is read. Each
-    checksum depends on the previous entry, so every entry after a corrupt one would look corrupt
-    here.
-    """
-    starts = [Checkpoint.of(genesis), *bases]
-    owners = _identify_authors(source, genesis, checkpoint, starts)
-    target.execute("BEGIN IMMEDIATE")
-    target.executemany(
-        "INSERT OR REPLACE INTO sealing VALUES (?, ?, ?, ?, ?)",
-        (row for row in salvage_rows(source, "sealing") if is_valid(*row)),
-    )
-    ends = _archived_seqs(owners, checkpoint)
-    rows = (row for row in salvage_entries(source, ends) if _is_archived(row, ends))
-    for row, following in pairwise(chain(rows, [(None, None)])):
-        number, seq, *rest = row
-        # If a corrupt seq collides with a valid row, keep the row that is followed by seq + 1.
-        conflict = "REPLACE" if following[:2] == (number, seq + 1) else "IGNORE"
-        target.execute(
-            f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
-            (authors[owners[number]].number, seq, *rest),
-        )
-    target.execute("COMMIT")
-    return _has_gap(source, target, checkpoint, authors, starts)
 
 
 def _has_gap(

@@ -89,11 +89,6 @@ _NEEDS_ROLLBACK = (sqlite3.SQLITE_READONLY_ROLLBACK, sqlite3.SQLITE_CANTOPEN)
 log = logging.getLogger("gossipbook.storage")
 
 
-def ledger_path(store: Path) -> Path:
-    """Return the path of a store's ledger."""
-    return Path(f"{store}.ledger")
-
-
 class LedgerFile:
     """Blocking access to a ledger file. With ``repairs=False``, the file is only read, also while
     its peer runs, and corruption is only reported.
@@ -286,13 +281,13 @@ class LedgerFile:
 class SqliteLedger:
     """Asynchronous access to a ``LedgerFile``, through its own worker thread."""
 
-    def __init__(self, file: LedgerFile) -> None:
+    def __init__(self, file: LedgerFile, *, is_closed: bool = False) -> None:
         self.file = file
         self.damage = file.damage
         self._worker = Worker()
         self._lock = trio.Lock()
         self._is_used = False
-        self._is_closed = False
+        self._is_closed = is_closed
 
     async def get(self, id: bytes) -> bytes | None:
         """Return the block with this id, or None. Raises StoreError."""

@@ -28,7 +28,7 @@ import os
 import sqlite3
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing, suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -38,7 +38,6 @@ from gossipbook.errors import StoreError, UsageError, WriteRolledBack, WriteUnde
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
-from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import PagedState, StoredState, Write, without_pruned
 from gossipbook.storage.environment import NO_ROOM, condition_of, explain
 from gossipbook.storage.interface import StoreAbilities
@@ -46,8 +45,7 @@ from gossipbook.storage.lineage import is_same_lineage, migrated
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.cache_file import CacheFile
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.files import absolute
-from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger, ledger_path
+from gossipbook.storage.sqlite.files import absolute, ledger_path
 from gossipbook.storage.sqlite.reader import OtherNetwork
 from gossipbook.storage.sqlite.schema import AuthorRow
 from gossipbook.storage.sqlite.snapshot import is_being_copied
@@ -57,6 +55,8 @@ from gossipbook.util.trio_only import require_trio
 
 if TYPE_CHECKING:
     from gossipbook.finality.continuation.losses import Losses
+    from gossipbook.replica.checkpoint import Checkpoint
+    from gossipbook.storage.sqlite.ledger_file import SqliteLedger
 
 log = logging.getLogger("gossipbook.storage")
 
@@ -148,17 +148,25 @@ class OpenSqliteStore:
         self._is_durable = True  # whether all readable data is on disk
         self._continuation_losses: Losses | None = None  # which ``open_peer`` reports
         self.stored = StoredState()
-        self.ledger = SqliteLedger(LedgerFile(ledger_path(self._path)))
+        self._is_closed = False
+
+    @cached_property
+    def ledger(self) -> SqliteLedger:
+        """The ledger in ``PATH.ledger``."""
+        # lazy: only a peer with witnesses asks for it, at its opening
+        from gossipbook.storage.sqlite.ledger_file import LedgerFile, SqliteLedger
+
+        return SqliteLedger(LedgerFile(ledger_path(self._path)), is_closed=self._is_closed)
 
     def open(self) -> None:
         """Open and load the file. This is a blocking call."""
-        is_ledger_alone = os.path.exists(self.ledger.file.path) and not os.path.exists(self._path)
+        lacks_store = os.path.exists(ledger_path(self._path)) and not os.path.exists(self._path)
         self._file = self._log_file()
-        if is_ledger_alone:
+        if lacks_store:
             log.warning(
                 "%s has no store: its trades cannot be read until this peer has caught up with "
                 "another. If there is none, restore %s from the same backup",
-                self.ledger.file.path,
+                ledger_path(self._path),
                 self._path,
             )
         try:
@@ -244,7 +252,9 @@ class OpenSqliteStore:
 
     async def aclose(self) -> None:
         """Close the ledger and the file. This method cannot be cancelled, and can be repeated."""
-        await self.ledger.aclose()
+        self._is_closed = True
+        if "ledger" in vars(self):
+            await self.ledger.aclose()
         if self._worker.is_inherited:
             self.close()  # in a forked child this leaves the file and the lock alone
         else:

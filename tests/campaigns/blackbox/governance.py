@@ -22,8 +22,8 @@ from support.levels import install_current_rules
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.gossip.overlay.status_flags import StatusFlag
+from gossipbook.log.entry import NO_OP_APPROVAL
 from gossipbook.log.seal import LEVEL, UpgradeSeal
-from gossipbook.replica.approval_payload import NO_OP_APPROVAL
 from gossipbook.testing.player import Player
 
 TRADING_AFTER_SCENES_S = 1.0

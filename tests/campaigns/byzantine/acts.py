@@ -33,17 +33,12 @@ from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import ForkProofs
 from gossipbook.gossip.overlay.peer_exchange import MAX_PEERS, Peers
 from gossipbook.log.clock import hlc_at
-from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, encode_run, signed_header
+from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, NO_OP_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head
 from gossipbook.log.ids import further_log
 from gossipbook.log.seal import LEVEL, UpgradeSeal
-from gossipbook.replica.approval_payload import (
-    NO_OP_APPROVAL,
-    REPEAT_REQUEST,
-    Withdrawal,
-    encode_change,
-)
+from gossipbook.replica.approval_payload import REPEAT_REQUEST, Withdrawal, encode_change
 from gossipbook.replica.statements import STATEMENTS_PER_ENTRY
 from gossipbook.sim.network import address_of
 from gossipbook.util.encoding import MAX_INTEGER, encode

@@ -15,8 +15,8 @@ from support.club import GENESIS, ORDER
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.finality.approvals.stating import name_approval
+from gossipbook.log.entry import NO_OP_APPROVAL
 from gossipbook.replica.approval_payload import (
-    NO_OP_APPROVAL,
     Withdrawal,
     decode_statements,
     encode_change,

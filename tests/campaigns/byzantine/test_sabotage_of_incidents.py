@@ -85,7 +85,7 @@ SABOTAGES = {
         "ledger",
     ),
     "advice ignores unanimity": (
-        Edit("events.can_recover", "len(witnesses) == needed", "False"),
+        Edit("witness_events.can_recover", "len(witnesses) == needed", "False"),
         with_guests("old_copy"),
         "advice",
     ),

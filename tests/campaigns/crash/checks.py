@@ -85,7 +85,7 @@ def check_finality(replica: Replica, observations: Observations) -> list[str]:
             violations.append(f"seal {number} has two final values")
     violations += [
         f"local seal {seal.number} differs from that of the other peers"
-        for seal, _ in replica.seals
+        for seal, _ in replica.sealed.retained
         if seals.get(seal.number, seal) != seal
     ]
     for number, view, kind, value in dict.fromkeys(observations.voted):

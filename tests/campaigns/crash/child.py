@@ -40,6 +40,7 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from gossipbook.finality.consensus.eligibility import Fact
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry, decode_run
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S
@@ -125,7 +126,7 @@ class Process:
                 witness, *_ = await self._open_others(stack)
                 await self._work(submitter, witness)
             log, damage = own_log(submitter, self.journal.read()), submitter.damage
-            history_begins = submitter.replica.checkpoints[0].number
+            history_begins = checkpoints_of(submitter.replica)[0].number
             chunks = submitter.running.statistics.received_count.get("Chunk", 0)
             self._check(submitter)
         self._write_result(log, damage, history_begins=history_begins, chunks=chunks)
@@ -288,7 +289,7 @@ class Process:
             gb.LimitOrder("AAA", "buy", price=110, quantity=3),
             gb.LimitOrder("AAA", "sell", price=90, quantity=3),
         ]
-        while witness.replica.checkpoints[0].number <= last_seal:
+        while checkpoints_of(witness.replica)[0].number <= last_seal:
             await witness.submit(trade)
             await trio.sleep(0.02)
 

@@ -33,7 +33,7 @@ from support.store_ledgers import (
 )
 
 import gossipbook as gb
-from gossipbook.storage.sqlite.ledger_file import ledger_path
+from gossipbook.storage.sqlite.files import ledger_path
 
 SCENARIOS = (
     "ledger-writing",

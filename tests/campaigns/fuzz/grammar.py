@@ -17,6 +17,7 @@ from gossipbook.book.payload import encode_payload
 from gossipbook.finality import messages
 from gossipbook.finality.consensus.witness_status import CannotVote
 from gossipbook.finality.overlay.tunnels import MAX_RELAYS, Seeking, TunnelCall
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.finality.replica.seal_builder import SealBuilder
 from gossipbook.finality.sync.block_exchange import Block, GetBlock
 from gossipbook.finality.sync.totals_download import GetSums, SumsPart
@@ -289,7 +290,7 @@ class Grammar:
         """Draw a checkpoint certificate: a true one, or one with the attacker's votes and possibly
         a wrong number or wrong witnesses.
         """
-        certificate = self.random.choice(self.side.replica.checkpoints).vouched
+        certificate = self.random.choice(checkpoints_of(self.side.replica)).vouched
         match self.random.below(4):
             case 0:
                 certificate = certificate._replace(number=self._number())
@@ -300,7 +301,7 @@ class Grammar:
         return certificate._replace(votes=self._some(lambda: self.state_vote(certificate), most=2))
 
     def _contents(self) -> bytes:
-        contents = self.random.choice(self.side.replica.checkpoints).contents.encode()
+        contents = self.random.choice(checkpoints_of(self.side.replica)).contents.encode()
         return self.random.choice([contents, b"", self._bytes(9)])
 
     def _final(self) -> tuple[bytes, bytes]:

@@ -26,6 +26,7 @@ from gossipbook.book.events import Carried
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.finality.messages import encode_message
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.finality.sync.block_exchange import Block, GetBlock
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.anti_entropy import AllHeads, GetHeads
@@ -40,6 +41,7 @@ from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import Entry, decode_run, encode_run
 from gossipbook.log.ids import LogId, key_of_log, located
+from gossipbook.replica.packed_replica import packer_of
 from gossipbook.replica.replica import Replica
 from gossipbook.sim.checkers import check_books, check_replay
 
@@ -219,7 +221,7 @@ class Script:
             )
             self._converge()
         for _ in range(MAX_PASSES):
-            if self.side.replica.checkpoints[0].number > 0:
+            if checkpoints_of(self.side.replica)[0].number > 0:
                 break
             self.harness.advance(HOP_US)
             self._complete_all_io()
@@ -595,7 +597,7 @@ class Script:
         a, b = self.harness.sides.values()
         if a.genesis.witnesses and not self._is_final():
             return False
-        if any(side.replica.packer and side.replica.packer.is_replaying for side in (a, b)):
+        if any(packer_of(side.replica) and packer_of(side.replica).is_replaying for side in (a, b)):
             return False  # a book can lack a late order while its replay runs
         return self._have_equal_logs() and not any(
             side.submits or side.store.pending or side.loads for side in (a, b)
@@ -680,7 +682,7 @@ def check_readers(side: Side) -> None:
         reader = side.readers[update.market]
         valid = {event.identity: event for event in update.events}
         delivered = reader.events
-        if side.replica.checkpoints[-1].number:  # the snapshot lacks what is pruned
+        if checkpoints_of(side.replica)[-1].number:  # the snapshot lacks what is pruned
             pruned = {event.identity for event in reader.final} - valid.keys()
             delivered = {
                 identity: event for identity, event in delivered.items() if identity not in pruned

@@ -21,6 +21,7 @@ from gossipbook.finality.messages import KINDS
 from gossipbook.gossip.framework import interface
 from gossipbook.log.entry import decode_run
 from gossipbook.peer.core.view import PeerView
+from gossipbook.replica.packed_replica import packer_of
 
 
 class Frame(NamedTuple):
@@ -201,7 +202,7 @@ class Record:
             sealed_lengths={log.author: log.sealed_length for log in own_logs},
             links=set(peer.connections),
             is_writing=bool(peer.running.own.in_flight or peer.running.own.queued_count),
-            is_replaying=replica.packer is not None and replica.packer.is_replaying,
+            is_replaying=packer_of(replica) is not None and replica.packer.is_replaying,
             caught_up=peer.caught_up,
             is_proven=bool(self.forks) and any(log.proof for log in replica.logs.values()),
         )

@@ -15,6 +15,7 @@ from support.repetition import repeated
 from support.scenario import trade
 
 import gossipbook as gb
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.genesis import Genesis
 from gossipbook.sim import Cluster
 from gossipbook.sim.checkers import SealsAgree
@@ -39,7 +40,7 @@ def test_peers_converge_under_faults_regardless_of_pruning(shard: int, count: in
         effects.update(count_fault_effects(run))
         peers = run.cluster.correct_peers
         effects["checkpoints"] += len(peers[0].running.finality.checkpoints.certificates) - 1
-        effects["pruned"] += any(peer.replica.checkpoints[0].number > 0 for peer in peers)
+        effects["pruned"] += any(checkpoints_of(peer.replica)[0].number > 0 for peer in peers)
 
     play_drawn(play, draws=2_000 + shard, count=count, min_peers=4)
     assert effects["checkpoints"] and effects["pruned"], effects

@@ -144,7 +144,7 @@ class ForkScenario(FaultScenario):
 
         def is_final() -> bool:
             replicas = [peer.replica for peer in self.cluster.correct_peers]
-            return not any(it.unsealed_authors() or it.forked_authors() for it in replicas)
+            return not any(it.unsealed_authors() or it.forked for it in replicas)
 
         for _ in range(2):
             self.cluster.run_for(5)

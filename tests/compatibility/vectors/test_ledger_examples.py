@@ -20,13 +20,9 @@ from gossipbook.gossip.overlay.pings import Ping
 from gossipbook.gossip.overlay.status_flags import StatusFlag, flags_in, ping_token
 from gossipbook.ledger.rows import Rows
 from gossipbook.ledger.tree import decode_block, pack_references, unpack_references
+from gossipbook.log.entry import NO_OP_APPROVAL
 from gossipbook.log.seal import Seal
-from gossipbook.replica.approval_payload import (
-    NO_OP_APPROVAL,
-    SignedListing,
-    decode_approval,
-    encode_listing,
-)
+from gossipbook.replica.approval_payload import SignedListing, decode_approval, encode_listing
 from gossipbook.replica.extension import Extension
 
 ALICE, BOB, NETWORK = BLOCKS["alice"], BLOCKS["bob"], BLOCKS["sealed-network-id"]

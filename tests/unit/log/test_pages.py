@@ -38,7 +38,7 @@ def log(author):
 
 def log_of(author, length=None):
     network = {"network_id": GENESIS.network_id, "start_ms": GENESIS.start_ms}
-    log = AuthorLog(author.author, **network, has_witnesses=False)
+    log = AuthorLog(author.author, **network)
     for entry in author.entries[:length]:
         log.offer(fresh(entry))
     return log

@@ -30,8 +30,8 @@ from gossipbook.replica.checkpoint import (
     LogSnapshot,
     NetworkSnapshot,
     chunk_hash,
-    parse_checkpoint,
 )
+from gossipbook.replica.latest_seal import parse_checkpoint
 from gossipbook.replica.member_changes import Remove
 from gossipbook.replica.membership import Membership
 from gossipbook.util.encoding import decode, encode

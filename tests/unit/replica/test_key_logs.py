@@ -118,7 +118,7 @@ def test_network_with_witnesses_refuses_a_further_log():
     genesis = GENESIS.changed(witnesses=[TestAuthor(2).author])
     replica = new_replica(genesis)
     added = add(replica, TestAuthor(1, genesis).further(1).write())
-    assert isinstance(added.invalid, InvalidEntry) and "only one log" in str(added.invalid)
+    assert isinstance(added.invalid, InvalidEntry) and "a further log of" in str(added.invalid)
     assert not replica.logs
 
 

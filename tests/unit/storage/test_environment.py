@@ -26,7 +26,8 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import store as store_commands
 from gossipbook.storage.sqlite import archive, files, ledger_file
-from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+from gossipbook.storage.sqlite.files import ledger_path
+from gossipbook.storage.sqlite.ledger_file import LedgerFile
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX permissions and locks")
 

@@ -14,6 +14,7 @@ from support.scenario import GENESIS, cluster_of, trade
 
 import gossipbook as gb
 from gossipbook.cli.replay.tape import replay_tape
+from gossipbook.finality.replica.replica import checkpoints_of
 from gossipbook.log.entry import Entry
 from gossipbook.log.seal import FinalSeal
 from gossipbook.storage.tape import MAGIC, TapeReader, TapeSeal, is_tape, write_tape
@@ -188,7 +189,7 @@ def limit(side: gb.Side, price: str, quantity: str, market: str = "ONE") -> gb.L
 def replayed(peer: gb.sim.SimulatedPeer, path: Path, *, final_only: bool) -> list[list[str]]:
     """Write the peer's history to a tape, check its replay, and return the trades."""
     replica, trades = peer.replica, io.StringIO()
-    root, first = peer.root, replica.checkpoints[0]
+    root, first = peer.root, checkpoints_of(replica)[0]
     with open(path, "wb") as file:
         options = {"seals": peer.final_seals, "checkpoint": first if first.number else None}
         write_tape(file, peer.genesis, replica.merged_entries(), book_root=root, **options)

@@ -5,7 +5,7 @@ from support.handover_chains import ANN, BOB, GUEST, OLD, Market
 
 from gossipbook.finality.sync.state_sync import Handovers, StateSync
 from gossipbook.gossip.anti_entropy import Compare
-from gossipbook.replica.checkpoint import parse_checkpoint
+from gossipbook.replica.latest_seal import parse_checkpoint
 from gossipbook.services.health import problems
 
 pytestmark = pytest.mark.long

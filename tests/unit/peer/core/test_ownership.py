@@ -10,7 +10,8 @@ import gossipbook
 PACKAGE = Path(gossipbook.__file__).parent
 SUBSYSTEMS = (
     *("gossip", "gossip/framework", "gossip/overlay", "gossip/signing", "peer/core", "finality"),
-    *(f"finality/{name}" for name in ("overlay", "signing", "approvals", "sync", "consensus")),
+    *(f"finality/{name}" for name in ("gossip", "overlay", "signing", "approvals")),
+    *(f"finality/{name}" for name in ("sync", "consensus")),
 )
 FILES = sorted(file for name in SUBSYSTEMS for file in (PACKAGE / name).glob("*.py"))
 

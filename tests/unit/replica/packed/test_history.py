@@ -31,7 +31,7 @@ def test_packed_history_is_not_final(old):
     history = old.history
     assert history.retained.trades(final=True) == history.retained.commands(final=True) == []
     assert history.totals_of(old.bot.author, final=True) == (0, 0, 0, 0)
-    assert old.replica.final_trade_count() == 0
+    assert not any(market.final_trade_count for market in old.replica._markets)
     assert not any(update.final for update in old.updates)
 
 

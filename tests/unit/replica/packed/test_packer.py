@@ -6,6 +6,7 @@ from support.old_replicas import PACE_MS, OldReplica, counting_block_decodes
 from support.tiny_windows import TINY, tiny_windows
 
 import gossipbook as gb
+from gossipbook.replica.packed_replica import packer_of
 from gossipbook.storage.restoring import new_replica
 
 
@@ -187,4 +188,4 @@ def test_wait_of_pending_entries_goes_on_in_the_backlog():
 
 def test_replica_with_witnesses_does_not_pack():
     genesis = gb.Genesis("sealed", [gb.Market("AAA")], witnesses=[TestAuthor(1).author])
-    assert new_replica(genesis).packer is None
+    assert packer_of(new_replica(genesis)) is None

@@ -15,7 +15,8 @@ from gossipbook.cli.prompt.names import write_names
 from gossipbook.replica.stored import Write
 from gossipbook.storage.member_names import save_names
 from gossipbook.storage.sqlite.database import LogFile
-from gossipbook.storage.sqlite.ledger_file import LedgerFile, ledger_path
+from gossipbook.storage.sqlite.files import ledger_path
+from gossipbook.storage.sqlite.ledger_file import LedgerFile
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs Unix modes")
 

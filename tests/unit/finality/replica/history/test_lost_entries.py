@@ -14,13 +14,13 @@ from gossipbook.finality.replica.history.lost_entries import (
 )
 from gossipbook.finality.replica.history.pruned import PrunedHistory
 from gossipbook.finality.replica.history.reissue import ReissuedEntry
-from gossipbook.log.author_log import AuthorLog
+from gossipbook.finality.replica.sealable_log import SealableLog
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.util.encoding import decode, encode
 
 
 def log_of(author):
-    return AuthorLog(author.author, network_id=GENESIS.network_id, start_ms=0, has_witnesses=True)
+    return SealableLog(author.author, network_id=GENESIS.network_id, start_ms=0, has_witnesses=True)
 
 
 def pruned_log():
