@@ -3,15 +3,16 @@
 Trio peers, simulated peers and stored peers share it. No method waits.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any
+from typing import Any, Protocol
 
 from gossipbook.book.commands import LimitOrder, MarketOrder, OrderId
 from gossipbook.book.events import OrderStatus
 from gossipbook.errors import HistoryForgotten, UsageError
 from gossipbook.finality.approvals.approving import pending_listings, why_pending
+from gossipbook.finality.approvals.own_approvals import OwnApprovals
 from gossipbook.finality.finality import Finality
 from gossipbook.finality.plans import Approvable, encode_approval, market_to_list
 from gossipbook.finality.replica.own_orders import exposure_of
@@ -21,6 +22,7 @@ from gossipbook.gossip.framework.witness_events import FinalityStalled
 from gossipbook.identity import PeerId
 from gossipbook.ledger.order_fills import FillSearch
 from gossipbook.ledger.query import Query, Reading
+from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.peer.core.receipts import OrderResult, Receipt
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.listing import Listing, ListMarket
@@ -28,17 +30,35 @@ from gossipbook.replica.market_history import MarketHistory
 from gossipbook.replica.replica import Replica
 
 
+class _Peer(Protocol):
+    """What these reads need of the ``PeerView`` that creates them."""
+
+    @property
+    def running(self) -> GossipProtocol: ...
+
+    @property
+    def replica(self) -> Replica: ...
+
+    def _current_replica(self, *, final: bool = False) -> Replica: ...
+
+    def _own_approvals(self) -> OwnApprovals: ...
+
+    def keys_of(self, key: PeerId) -> tuple[PeerId, ...]: ...
+
+
 class FinalView:
-    """The reads of one peer in a network with witnesses. It has no state of its own.
-    ``current_replica`` is the peer's way to apply pending entries before a read.
-    """
+    """The reads of one peer in a network with witnesses. It has no state of its own."""
 
     exposure_of = staticmethod(exposure_of)
 
-    def __init__(self, finality: Finality, current_replica: Callable[..., Replica]) -> None:
-        self.finality = finality
-        self._replica = finality.replica
-        self._current_replica = current_replica
+    def __init__(self, peer: _Peer) -> None:
+        self._peer = peer
+
+    @property
+    def finality(self) -> Finality:
+        finality = self._peer.running.finality
+        assert finality is not None, "this network has no witnesses"
+        return finality
 
     def stall(self) -> FinalityStalled | None:
         consensus = self.finality.consensus
@@ -47,19 +67,23 @@ class FinalView:
         return None
 
     def listings(self) -> list[Listing]:
-        return pending_listings(as_sealed(self._current_replica()), self.finality.own_approvals)
+        return pending_listings(
+            as_sealed(self._peer._current_replica()), self._peer._own_approvals()
+        )
 
     def why_pending(self, listing: Listing) -> str:
-        return why_pending(listing, as_sealed(self._current_replica()), self.finality.own_approvals)
+        return why_pending(
+            listing, as_sealed(self._peer._current_replica()), self._peer._own_approvals()
+        )
 
     def approval(self, change: Approvable, *, force: bool) -> bytes:
         """Return ``encode_approval`` of a change, for the current books."""
         if isinstance(change, ListMarket):
-            self._current_replica()
+            self._peer._current_replica()
         return encode_approval(self.finality, change, force=force)
 
     def listed_by(self, change: ListMarket, *, force: bool) -> Market:
-        self._current_replica()
+        self._peer._current_replica()
         return market_to_list(self.finality, change, force=force)
 
     def read_ledger(
@@ -79,11 +103,11 @@ class FinalView:
             raise UsageError("give author= for one key or member= for all its keys, but not both")
         if since is not None:
             query = replace(query, position=unpack_position(since)[0])
-        snapshot = as_sealed(self._current_replica(final=True)).queries.ledger(market)
+        snapshot = as_sealed(self._peer._current_replica(final=True)).queries.ledger(market)
         if member is None:
             return Reading(snapshot, replace(query, keys=(author,) if author else ()))
-        reading = Reading(snapshot, replace(query, keys=self._replica.directory.keys_of(member)))
-        reading.page.unresolved = self._replica.unstated_keys()
+        reading = Reading(snapshot, replace(query, keys=self._peer.keys_of(member)))
+        reading.page.unresolved = as_sealed(self._peer.replica).unstated_keys()
         return reading
 
     def to_place(self, order: object) -> list[LimitOrder | MarketOrder]:
@@ -104,7 +128,7 @@ class FinalView:
         pending entries. The time can be in the future, because expensive rollbacks are
         rate-limited.
         """
-        replica = self._replica
+        replica = self._peer.replica
         if not replica.has_work_before_tail:
             return 0
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
@@ -114,7 +138,7 @@ class FinalView:
         """Return the status of a sealed order as of the latest seal."""
         key = order_id.author, order_id.seq, order_id.index
         status = self._sealed_market(order_id.market).final_status_of(key)
-        return status or self._replica.queries.closed_order(order_id)
+        return status or self._peer.replica.queries.closed_order(order_id)
 
     def results_of(self, receipts: Sequence[Receipt]) -> list[OrderResult]:
         """Return the results of final orders. Raises HistoryForgotten."""
@@ -124,7 +148,9 @@ class FinalView:
             if history is None or history.live.symbol != order_id.market:
                 history = self._sealed_market(order_id.market)
             key = order_id.author, order_id.seq, order_id.index
-            status = history.final_status_of(key) or self._replica.queries.closed_order(order_id)
+            status = history.final_status_of(key) or self._peer.replica.queries.closed_order(
+                order_id
+            )
             if status is None:
                 raise HistoryForgotten(
                     f"{order_id} was placed long ago and is no longer open; this peer has pruned "
@@ -139,7 +165,7 @@ class FinalView:
         """Return a ledger search for each market in which the results of one entry lack fills.
         Call it directly after ``results_of``, before more history is pruned.
         """
-        replica = self._replica
+        replica = as_sealed(self._peer.replica)
         _, author, seq, _ = results[0].receipt.order_id
         if not replica.checkpoints[-1].covers(author, seq):
             return []  # history is pruned only up to a checkpoint
@@ -161,11 +187,11 @@ class FinalView:
 
     def _sealed_market(self, symbol: str) -> MarketHistory:
         """Return a market's history, with all sealed entries applied."""
-        replica = self._replica
+        replica = self._peer.replica
         history = replica.history(symbol)
         # Many callers wait for one seal. Only the first has entries to apply, unless orders expire.
         if replica.has_work_before_tail or history.live.engine.is_timed:
-            return self._current_replica(final=True).history(symbol)
+            return self._peer._current_replica(final=True).history(symbol)
         return history
 
 
