@@ -37,6 +37,16 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.sim import filler
 from gossipbook.sim.accidents import STORES
 from gossipbook.sim.aim import Aim
+from gossipbook.sim.builder import (
+    DIVISORS,
+    POOR_LINKS,
+    RIVAL_PERCENT,
+    Builder,
+    Drawn,
+    Interval,
+    Listing,
+    Network,
+)
 from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
 from gossipbook.sim.faults import (
     Absence,
@@ -60,16 +70,6 @@ from gossipbook.sim.schedule import (
     RunFor,
     Step,
     TradeWithProgram,
-)
-from gossipbook.testing.builder import (
-    DIVISORS,
-    POOR_LINKS,
-    RIVAL_PERCENT,
-    Builder,
-    Drawn,
-    Interval,
-    Listing,
-    Network,
 )
 from gossipbook.testing.order_flow import OrderFlow, price_moves
 

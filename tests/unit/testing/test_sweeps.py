@@ -9,9 +9,9 @@ import gossipbook as gb
 from gossipbook import testing
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim.aim import Aim
+from gossipbook.sim.builder import Network
 from gossipbook.sim.replaced_faults import refuse_replaced_faults
 from gossipbook.testing import Begin, End, RunFor, TradeWithProgram
-from gossipbook.testing.builder import Network
 from gossipbook.testing.order_flow import OrderFlow
 from gossipbook.testing.sweeps import draw_sweep
 

@@ -36,7 +36,6 @@ from gossipbook.sim.schedule import (
     SubmitAtCounterparty,
     TradeWithProgram,
 )
-from gossipbook.sim.strategies import DISTANT_LINKS
 from gossipbook.transport.link_model import Link
 
 _NEED_OTHER_PEERS = ("partition", "loss", "absence", "membership", "nat", "bandwidth", "latency")
@@ -54,6 +53,13 @@ _NARROW_LINKS = (
     Link(bandwidth=8_000),
     Link(latency=(0.14, 0.16), bandwidth=4_000),
 )
+DISTANT_LINKS = (
+    Link(latency=(0.5, 0.6)),
+    Link(latency=(1.0, 1.1)),
+    Link(latency=(0.3, 1.1), loss=0.05, bandwidth=32_000),
+)
+"""Links with round trips of up to 2.2 s. At 2 s or more, a dial exceeds its timeout."""
+
 POOR_LINKS = {"loss": _LOSSY_LINKS, "bandwidth": _NARROW_LINKS, "latency": DISTANT_LINKS}
 DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
 """The possible pairs of factors by which a market revision divides the tick size and the lot size.
