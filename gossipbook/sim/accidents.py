@@ -19,8 +19,9 @@ from gossipbook.identity import short
 from gossipbook.log.entry import Entry
 from gossipbook.log.ids import LogId, numbered
 from gossipbook.peer.core.view import PeerView
-from gossipbook.sim.faults import Crash, Fault, Leave, Partition
-from gossipbook.sim.schedule import Begin, End, FaultState, RunFor, Step, SubmitNowait
+from gossipbook.sim.builder import Builder
+from gossipbook.sim.faults import Crash, Leave, Partition
+from gossipbook.sim.schedule import RunFor, SubmitNowait
 
 MIN_PEERS = 3
 STORES = ("lost", "stale")
@@ -38,31 +39,26 @@ class Accident(NamedTuple):
     restarts_first: bool
     """Whether a clean restart comes first, whose pen fits what the others hold of the log."""
 
-    def steps(self, state: FaultState) -> list[Step]:
-        """Return the steps, and record their faults. All of them end. Return none unless the
-        author, the holder and a third peer are up, and no partition is active.
+    def add_to(self, builder: Builder) -> bool:
+        """Add the whole story, and return whether that was possible: the author, the holder and a
+        third peer must be up, and no partition active.
         """
-        author, up = self.stop.peer, state.up
-        if state.has(Partition) or len(up) < MIN_PEERS or not {author, self.holder} <= {*up}:
-            return []
-        steps: list[Step] = []
-
-        def begin(fault: Fault) -> End:
-            steps.append(Begin(fault))
-            state.begun += 1
-            return End(state.begun - 1)
-
+        author, up = self.stop.peer, builder.state.up
+        if builder.state.has(Partition) or len(up) < MIN_PEERS or {author, self.holder} - {*up}:
+            return False
         first, second = (SubmitNowait(author, (order,)) for order in self.orders)
         if self.restarts_first:
-            restart = begin(Leave(author))
-            steps += restart, RunFor(_SIGNING_MS)
-        together = begin(Partition((author, self.holder)))
-        steps += first, RunFor(_DELIVERY_MS)
-        restart = begin(self.stop)
-        steps.append(together)
-        apart = begin(Partition((self.holder,)))
-        steps += restart, RunFor(_SIGNING_MS), second, RunFor(_DELIVERY_MS), apart
-        return steps
+            builder.end(builder.begin([Leave(author)]))
+            builder.pause(_SIGNING_MS)
+        together = builder.begin([Partition((author, self.holder))])
+        builder.steps += first, RunFor(_DELIVERY_MS)
+        stop = builder.begin([self.stop])
+        builder.end(together)
+        apart = builder.begin([Partition((self.holder,))])
+        builder.end(stop)
+        builder.steps += RunFor(_SIGNING_MS), second, RunFor(_DELIVERY_MS)
+        builder.end(apart)
+        return True
 
 
 def check_nothing_held_is_lost(stores: Mapping[int, tuple[PeerView, Iterable[Entry]]]) -> None:

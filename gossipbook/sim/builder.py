@@ -1,13 +1,18 @@
-"""Builds the steps of a drawn schedule, and keeps them within the fault model.
+"""Builds the steps of every drawn schedule, and keeps them within the fault model.
 
-Faults are drawn independently, so some combinations are impossible, or would fail any program. Four
-witnesses tolerate one lost store, for example, and a peer that is down cannot crash.
+Some combinations of faults are impossible, or would fail any program. A peer that is down cannot
+crash, for example, and four witnesses tolerate only one lost store. ``Builder`` tracks the active
+faults while it appends steps, and omits such a fault. Rejecting the whole schedule instead would
+waste most draws.
 
-``Builder`` tracks the active faults while it appends steps, and omits such a fault. Rejecting the
-whole schedule instead would waste most draws.
+A strategy only chooses what to try next. There are three, since each finds other bugs::
+
+    a random walk   many faults at once, for the protocol     ``sim/strategies.py``
+    episodes        faults within faults, for programs        ``testing/strategies.py``
+    a sweep         one fault at each await of a program      ``testing/sweeps.py``
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeAlias
 
@@ -15,16 +20,8 @@ from gossipbook.book.commands import LimitOrder, MarketOrder
 from gossipbook.errors import UsageError
 from gossipbook.genesis import MAX_MARKETS, Genesis, Market
 from gossipbook.log.seal import quorum_of
-from gossipbook.sim.accidents import Accident
-from gossipbook.sim.faults import (
-    Admission,
-    Crash,
-    Fault,
-    KeyLoss,
-    MarketListing,
-    Sleep,
-    Undialable,
-)
+from gossipbook.sim.faults import Admission, Crash, Fault, KeyLoss, MarketListing, Sleep, Undialable
+from gossipbook.sim.replaced_faults import replaces
 from gossipbook.sim.schedule import (
     Begin,
     CounterpartyStep,
@@ -68,21 +65,14 @@ QUOTED_LEVELS = 3
 """The number of a program's orders on each side of one market that counterparties reach."""
 RIVAL_PERCENT = 75
 """Enough that later trades do not fill the order after all. A large order still gets some fills."""
-_OPENING_MS = 600
 LONGEST_NAP_MS = 10_000
+"""All peers take part in a longer ``Sleeping``, so that it costs nothing."""
 _MAX_REVISIONS = 3
 """The maximum number of revisions of one market in a schedule. Each revision reduces the tick or
 lot size, so many more revisions could overflow the prices or quantities of resting orders.
 """
 
 Trading: TypeAlias = Sequence[CounterpartyStep | None]
-
-
-class Interval(NamedTuple):
-    """What the counterparties do, and the time to wait afterwards."""
-
-    milliseconds: int
-    trading: Trading
 
 
 class Listing(NamedTuple):
@@ -106,25 +96,6 @@ class Sleeping(NamedTuple):
 Drawn: TypeAlias = Fault | Listing | Sleeping
 
 
-class Inner(NamedTuple):
-    """Faults that begin and end together, while a longer fault is active."""
-
-    faults: list[Drawn]
-    during: Interval
-    after: Interval
-
-
-class Episode(NamedTuple):
-    """The parts of an episode, in the order in which shrinking tries to delete them."""
-
-    inner: Sequence[Inner | None]
-    conditions: list[Drawn] | None
-    faults: list[Drawn] | None
-    before: Interval
-    during: Interval
-    after: Trading
-
-
 @dataclass(frozen=True, slots=True)
 class Network:
     """The network for which faults are drawn."""
@@ -132,6 +103,7 @@ class Network:
     genesis: Genesis
     peers: int
     witnesses: int
+    """The number of peers, from index 0, whose stores consensus needs."""
     dialable: tuple[int, ...] | None
 
     @property
@@ -165,45 +137,20 @@ class Network:
 
 
 class Builder:
-    """Converts drawn faults to steps, omitting those that are impossible or outside the fault
-    model.
+    """The steps of one schedule so far, and the ``state`` to which they lead.
 
     ``rival_percent`` applies to all trades. Otherwise a later one would soon make up for a lost
     fill, and a check at the end would miss the loss.
     """
 
-    def __init__(self, network: Network, *, rival_percent: int) -> None:
+    def __init__(self, network: Network, *, rival_percent: int = 0) -> None:
         self.steps: list[Step] = []
         self._rival_percent = rival_percent
         self._network = network
-        self._state = FaultState(network.peers)
+        self.state = FaultState(network.peers)
         self._wiped_witnesses: set[int] = set()
         self._with_orders: set[int] = set()
         self._revisions = {market.symbol: [market] for market in network.genesis.markets}
-
-    def add_opening(self, peers: int, fault: Callable[[int], Fault], delay_ms: int) -> None:
-        self.pause(Interval(delay_ms, ()))
-        numbers = self.begin(map(fault, range(peers)))
-        self.pause(Interval(_OPENING_MS, ()))
-        self.end(numbers)
-
-    def add_episode(self, episode: Episode) -> None:
-        conditions = self.begin(episode.conditions or [])
-        self.pause(episode.before)
-        outer = self.begin(episode.faults or [])
-        self.pause(episode.during)
-        for faults, during, after in filter(None, episode.inner):
-            inner = self.begin(faults)
-            self.pause(during)
-            self.end(inner)
-            self.pause(after)
-        self.end(outer)
-        self.end(conditions)
-        self.add_trading(episode.after)
-
-    def add_accident(self, accident: Accident | None) -> None:
-        if accident is not None:
-            self.steps += accident.steps(self._state)
 
     def add_trading(self, trading: Trading) -> None:
         for step in trading:
@@ -224,9 +171,9 @@ class Builder:
         elif self._with_orders:
             self.steps.append(replace(step, counterparty=min(self._with_orders)))
 
-    def pause(self, pause: Interval) -> None:
-        self.add_trading(pause.trading)
-        milliseconds = pause.milliseconds
+    def pause(self, milliseconds: int, trading: Trading = ()) -> None:
+        """Let the counterparties trade, and then wait. Consecutive pauses become one step."""
+        self.add_trading(trading)
         previous = self.steps[-1] if self.steps else None
         if isinstance(previous, RunFor) and previous.until is None:
             self.steps[-1] = RunFor(previous.milliseconds + milliseconds)
@@ -242,25 +189,25 @@ class Builder:
                 continue
             fault = self._list(drawn) if isinstance(drawn, Listing) else drawn
             if isinstance(fault, Admission):
-                fault = Admission(self._state.count, fault.witness)
-            if fault is not None and self._allows(fault):
+                fault = Admission(self.state.count, fault.witness)
+            if fault is not None and self.allows(fault):
                 self._wiped_witnesses |= self._witnesses_wiped_by(fault)
-                numbers.append(self._state.begun)
-                self._state.begin(fault)
+                numbers.append(self.state.begun)
+                self.state.begin(fault)
                 self.steps.append(Begin(fault))
         return numbers
 
     def _fall_asleep(self, sleeping: Sleeping) -> list[int]:
         peers, milliseconds, kind = sleeping
         is_nap = milliseconds <= LONGEST_NAP_MS
-        numbers = self.begin(kind(peer) for peer in self._state.up if peer in peers or not is_nap)
-        self.pause(Interval(milliseconds, ()))
+        numbers = self.begin(kind(peer) for peer in self.state.up if peer in peers or not is_nap)
+        self.pause(milliseconds)
         return numbers
 
     def end(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            if number in self._state.open_faults:
-                self._state.end(number)
+            if number in self.state.open_faults:
+                self.state.end(number)
                 self.steps.append(End(number))
 
     def _list(self, listing: Listing) -> MarketListing | None:
@@ -286,17 +233,17 @@ class Builder:
         self._revisions.setdefault(symbol, []).append(market)
         return MarketListing(market)
 
-    def _allows(self, fault: Fault) -> bool:
-        state = self._state
+    def allows(self, fault: Fault) -> bool:
+        """Return whether a fault can begin now."""
         public = self._network.dialable
         if public and fault == KeyLoss(public[0]):
-            return False
+            return False  # the witnesses may need this peer as their relay to replace its key
         if public and isinstance(fault, Undialable) and fault.peer not in public:
-            return False
+            return False  # it is behind NAT already
         if isinstance(fault, Downtime):
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
-            return fault.peer in state.up and len(wiped) <= self._network.tolerated
-        return not state.has(type(fault), getattr(fault, "peer", None))
+            return fault.peer in self.state.up and len(wiped) <= self._network.tolerated
+        return not any(replaces(fault, active) for active in self.state.open_faults.values())
 
     def _witnesses_wiped_by(self, fault: Fault) -> set[int]:
         """Return the witness, if any, whose stored votes this fault destroys. Such a witness counts
@@ -304,17 +251,3 @@ class Builder:
         """
         wipes = isinstance(fault, KeyLoss) or (isinstance(fault, Crash) and fault.store != "kept")
         return {index for index in fault.struck if wipes and index < self._network.witnesses}
-
-
-def with_catching_up(steps: Sequence[Step], programs: Collection[int]) -> list[Step]:
-    """Return the steps, but let each restart begin a program only when its peer has caught up."""
-    faults = [step.fault for step in steps if isinstance(step, Begin)]
-    restarts = {
-        number
-        for number, fault in enumerate(faults)
-        if isinstance(fault, Downtime) and fault.peer in programs
-    }
-    return [
-        End(step.number, catch_up=step.number in restarts) if isinstance(step, End) else step
-        for step in steps
-    ]

@@ -43,7 +43,6 @@ from gossipbook.sim.builder import (
     RIVAL_PERCENT,
     Builder,
     Drawn,
-    Interval,
     Listing,
     Network,
 )
@@ -403,7 +402,7 @@ class _Draft:
         )
 
     def _pause(self, milliseconds: int, *trading: CounterpartyStep) -> None:
-        self._builder.pause(Interval(milliseconds, trading if self._flow else ()))
+        self._builder.pause(milliseconds, trading if self._flow else ())
 
     def _one_in(self, count: int) -> bool:
         return self._random.below(count) == 0

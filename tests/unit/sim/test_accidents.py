@@ -8,17 +8,19 @@ from support.planted_bugs import find_bug
 import gossipbook as gb
 from gossipbook import testing
 from gossipbook.sim.accidents import STORES, Accident
-from gossipbook.sim.schedule import FaultState
+from gossipbook.sim.builder import Builder, Network
 from gossipbook.sim.strategies import Crash, Leave, RunFor, Schedule, fault_schedules, run_schedule
 
 GENESIS = gb.Genesis("accidents", [gb.Market("TEA")])
 BIDS = tuple(gb.LimitOrder("TEA", "buy", price=price, quantity=1) for price in (1, 2))
+NETWORK = Network(GENESIS, 3, witnesses=0, dialable=None)
 STOPS = [stop(0, store) for stop in (Crash, Leave) for store in STORES]
 
 
 def schedule_with(stop):
-    steps = Accident(stop, 1, BIDS, restarts_first=False).steps(FaultState(3))
-    return Schedule(3, steps=(RunFor(1_000), *steps))
+    builder = Builder(NETWORK)
+    assert Accident(stop, 1, BIDS, restarts_first=False).add_to(builder)
+    return Schedule(3, steps=(RunFor(1_000), *builder.steps))
 
 
 def prices_in_simulator(schedule):
@@ -62,9 +64,9 @@ def test_power_failure_leaves_no_pen(play, monkeypatch):
 def test_accident_needs_its_peers_and_no_partition():
     accident = Accident(Crash(0, "lost"), 1, BIDS, restarts_first=True)
     for fault in Crash(1), Leave(2), testing.Partition((2,)):
-        state = FaultState(3)
-        state.begin(fault)
-        assert accident.steps(state) == []
+        builder = Builder(NETWORK)
+        builder.begin([fault])
+        assert not accident.add_to(builder) and len(builder.steps) == 1
 
 
 @pytest.mark.long
