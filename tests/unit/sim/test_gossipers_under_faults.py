@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import rule
 
 import gossipbook as gb
 from gossipbook.sim import Cluster, Gossiper
@@ -85,13 +84,16 @@ def test_machine_without_repair_finds_the_missed_entry():
         machine.calm()
 
 
-@pytest.mark.parametrize("attributes", [{"repair": "no"}, {"repair": 0}, {"gossiper": Once()}])
+@pytest.mark.parametrize(
+    "attributes",
+    [{"repair": "no"}, {"repair": 0}, {"repair": lambda self: None}, {"gossiper": Once()}],
+)
 def test_machine_refuses_what_it_cannot_use(attributes):
     with pytest.raises(gb.UsageError, match=f"{next(iter(attributes))}="):
         type("Mine", (ClusterMachine,), attributes)()
 
 
-def test_machine_keeps_a_rule_named_repair_and_a_cluster_type_with_its_own_gossiper():
+def test_machine_keeps_a_cluster_type_with_its_own_gossiper():
     class OwnCluster(Cluster):
         def __init__(self, genesis, **options):
             super().__init__(genesis, gossiper=Once, **options)
@@ -99,42 +101,4 @@ def test_machine_keeps_a_rule_named_repair_and_a_cluster_type_with_its_own_gossi
     class Mine(ClusterMachine):
         cluster_type = OwnCluster
 
-        @rule()
-        def repair(self):
-            self.cluster.heal()
-
     assert type(Mine().cluster.gossiper_of(0)) is Once
-
-
-def test_machine_keeps_a_cluster_type_that_passes_the_attribute_on():
-    class Mine(ClusterMachine):
-        gossiper = Once
-
-        def cluster_type(self, genesis, **options):
-            return Cluster(genesis, gossiper=self.gossiper, **options)
-
-    assert type(Mine().cluster.gossiper_of(0)) is Once
-
-
-@pytest.mark.parametrize(
-    "attributes",
-    [
-        {"gossiper": lambda self, index: self.cluster.gossiper_of(index)},
-        {"gossiper": property(lambda self: self.cluster.gossiper_of(0))},
-        {"gossiper": rule()(lambda self: self.cluster.heal())},
-        {"repair": property(lambda self: self.cluster.counters.messages)},
-    ],
-)
-def test_machine_leaves_the_members_of_a_subclass_alone(attributes):
-    type("Mine", (ClusterMachine,), attributes)().calm()
-
-
-def test_machine_refuses_a_cluster_type_that_takes_no_gossiper():
-    class Mine(ClusterMachine):
-        gossiper = Once
-
-        def cluster_type(self, genesis, peers, seed, link, witnesses, watched):
-            return Cluster(genesis, peers=peers)
-
-    with pytest.raises(gb.UsageError, match="does not take gossiper"):
-        Mine()
