@@ -103,11 +103,6 @@ class ChainSplits(FinalityComponent):
                     status="unresolved",
                     peer_id=self._peering.links[link_id].peer_id,
                     cut=number,
-                    market=None,
-                    side=None,
-                    price_ticks=None,
-                    ours=b"",
-                    theirs=b"",
                     detail=advice,
                 )
             )

@@ -21,15 +21,5 @@ class SealedDivergences(Divergences, FinalityComponent):
             super()._heal(check, recheck, damage, detail)
             return
         self._outbox.emit(
-            Divergence(
-                status="unresolved",
-                peer_id=None,
-                cut=start.number,
-                market=None,
-                side=None,
-                price_ticks=None,
-                ours=b"",
-                theirs=b"",
-                detail=CORRUPT_COPY,
-            )
+            Divergence(status="unresolved", peer_id=None, cut=start.number, detail=CORRUPT_COPY)
         )

@@ -106,14 +106,4 @@ def divergence_at(
     number: int, status: str, detail: str, *, ours: bytes = b"", theirs: bytes = b""
 ) -> Divergence:
     """Return the event for a fault in a checkpoint, which concerns no single peer or market."""
-    return Divergence(
-        status,
-        peer_id=None,
-        cut=number,
-        market=None,
-        side=None,
-        price_ticks=None,
-        ours=ours,
-        theirs=theirs,
-        detail=detail,
-    )
+    return Divergence(status, peer_id=None, cut=number, ours=ours, theirs=theirs, detail=detail)

@@ -38,10 +38,6 @@ class TotalsScrub(FinalityComponent):
                     peer_id=None,
                     cut=replica.checkpoints[-1].number,
                     market=symbol,
-                    side=None,
-                    price_ticks=None,
-                    ours=b"",
-                    theirs=b"",
                     detail="a position differed from the checkpoint",
                 )
             )

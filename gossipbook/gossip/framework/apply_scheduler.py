@@ -100,15 +100,7 @@ class ApplyScheduler(Component):
         """Report that a market's matching engine has failed, and was rebuilt."""
         self._outbox.emit(
             Divergence(
-                status="healed",
-                peer_id=None,
-                cut=self._present_cut(),
-                market=market,
-                side=None,
-                price_ticks=None,
-                ours=b"",
-                theirs=b"",
-                detail=error,
+                status="healed", peer_id=None, cut=self._present_cut(), market=market, detail=error
             )
         )
 
