@@ -38,7 +38,7 @@ from gossipbook.gossip.framework.interface import LinkId, LinkUp, Received
 from gossipbook.gossip.framework.outbox import Message
 from gossipbook.gossip.overlay.peering import Goodbye, Peering
 from gossipbook.gossip.overlay.pings import Ping, Pong
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.identity import PeerId
 from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
 from gossipbook.util.limits import drop_oldest

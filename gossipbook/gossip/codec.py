@@ -24,7 +24,7 @@ from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.identity import PeerId
 from gossipbook.util.encoding import decode, encode, leading_integer
 

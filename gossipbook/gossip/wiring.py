@@ -11,8 +11,9 @@ highest to lowest::
     framework     what all of them share: the outbox, the write queue and the apply scheduler
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from gossipbook.gossip.catch_up import CatchUp, NewFreshness, Obstacle
 from gossipbook.gossip.codec import MARKET_CODEC, Codec
@@ -24,12 +25,9 @@ from gossipbook.gossip.framework.outbox import Outbox
 from gossipbook.gossip.freshness import Freshness
 from gossipbook.gossip.names import NameExchange
 from gossipbook.gossip.overlay.policy import Policy
-from gossipbook.gossip.signing.components import Signing
-from gossipbook.gossip.signing.first_state import (
-    Start,
-    examine,
-)
+from gossipbook.gossip.signing.components import Signing, plain_signing
 from gossipbook.gossip.signing.pens import Pens
+from gossipbook.gossip.signing.start import Start
 from gossipbook.gossip.targets import ChooseTargets
 from gossipbook.identity import Keypair
 from gossipbook.randomness import SeededRandom
@@ -76,10 +74,11 @@ class Components:
         context: Context,
         gossip: Gossip,
         *,
+        new_signing: Callable[[], Signing],
         new_freshness: NewFreshness = Freshness,
         catch_up_obstacles: Iterable[Obstacle] = (),
     ) -> None:
-        own_id, replica, stored = context.own_id, context.replica, setup.stored
+        stored = setup.stored
         self.context = context
         self.gossip = gossip
         gossip.write_queue.clock.record(stored.clock_high_water)
@@ -88,12 +87,7 @@ class Components:
             context, keypair=setup.keypair, write_queue=gossip.write_queue, peering=gossip.peering
         )
 
-        has_addresses = len(gossip.peering.address_book) > 0
-        findings = examine(setup.start, own_id, stored, replica, has_addresses=has_addresses)
-        self.signing = Signing(
-            context, gossip, findings, stored=stored, keypair=setup.keypair, pens=setup.pens
-        )
-
+        self.signing = new_signing()  # only now, since the stored addresses are a reason to wait
         self.catch_up = CatchUp(
             context,
             gossip,
@@ -113,4 +107,7 @@ class Components:
             policy=Policy(context),
             choose_targets=setup.choose_targets,
         )
-        return cls(setup, context, gossip)
+        new_signing = partial(
+            plain_signing, context, gossip, setup.start, setup.stored, setup.keypair, setup.pens
+        )
+        return cls(setup, context, gossip, new_signing=new_signing)

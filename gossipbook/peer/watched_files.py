@@ -10,10 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.signing.first_state import FileEvidence
 from gossipbook.storage.interface import Store
 from gossipbook.storage.sqlite.files import absolute, lock, unlock
 from gossipbook.storage.sqlite.store import SqliteStore
@@ -58,22 +56,11 @@ class WatchedFiles:
             unlock(lock_file)
 
 
-class FolderStore(SqliteStore):
-    """The store of a member's folder, whose files have been examined already."""
-
-    abilities = SqliteStore.abilities
-
-    def __init__(self, path: Path, evidence: FileEvidence, **options: Any) -> None:
-        super().__init__(path, **options)
-        self.evidence = evidence
-
-
 def files_to_watch(store: Store, genesis: Genesis) -> WatchedFiles | None:
     """Return the files of a store that needs a watermark. Raises StoreError."""
-    if isinstance(store, FolderStore):
-        return WatchedFiles.of_folder(store.path.parent)
     if not isinstance(store, SqliteStore):
         return None
     files = WatchedFiles.of_store(store.path)
     # The store may be in a continuation that has added witnesses to the caller's genesis.
-    return files if genesis.witnesses or os.path.exists(files.watermark) else None
+    may_have_witnesses = files.key is not None or os.path.exists(files.watermark)
+    return files if genesis.witnesses or may_have_witnesses else None

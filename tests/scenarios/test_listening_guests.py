@@ -13,7 +13,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.finality.overlay.tunnels import Tunnels
-from gossipbook.gossip.signing.first_state import FirstState
+from gossipbook.finality.signing.first_state import FirstState
 from gossipbook.services.health import problems, warnings
 
 pytestmark = pytest.mark.long
@@ -55,9 +55,9 @@ async def test_undialable_guests_delay_only_a_member_that_recovers_its_log():
         await admit(group, "bob")
         with (
             patch(
-                "gossipbook.gossip.signing.first_state.first_state", return_value=FirstState.JOIN
+                "gossipbook.finality.signing.first_state.first_state", return_value=FirstState.JOIN
             ),
-            patch("gossipbook.gossip.signing.first_state.is_store_lost", return_value=False),
+            patch("gossipbook.finality.signing.evidence.is_store_lost", return_value=False),
         ):
             assert await seconds_to_start(group, "bob") < 0.5  # as from a new member folder
         await group["bob"].place(limit("buy", 1))

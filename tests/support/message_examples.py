@@ -27,7 +27,7 @@ from gossipbook.gossip.names import GetNames, Names, NameSummary
 from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import KIND_APPROVAL, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.frontier import Head

@@ -2,8 +2,11 @@
 
 from reference.authors import GENESIS, START_MS, TestAuthor
 
+from gossipbook.finality.signing.components import OneLogWriter
+from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.gossip.framework.config import GossipConfig
-from gossipbook.gossip.signing.guard import ClockCheck, KeyState, SigningGuard
+from gossipbook.gossip.signing.guard import ClockCheck, SigningGuard
+from gossipbook.gossip.signing.idempotency import OwnCalls
 from gossipbook.gossip.signing.own_log import InFlight, OwnLog
 from gossipbook.gossip.signing.pens import SimulatedPens, Writer
 from gossipbook.log.clock import Instant, NetworkClock
@@ -23,11 +26,21 @@ class Harness:
         self.replica = new_replica(genesis, owner=self.author.author)
         self.clock = NetworkClock()
         self.clock.update([0])
-        standing = KeyState.CONFIRMED if confirmed else KeyState.UNCONFIRMED
-        guard = SigningGuard(self.author.author, self.replica, standing)
+        own_id, replica = self.author.author, self.replica
+        if genesis.witnesses:
+            guard = ForkGuard(
+                own_id,
+                replica,
+                is_confirmed=confirmed,
+                is_log_corrupt=False,
+                is_excluded=lambda: False,
+            )
+        else:
+            guard = SigningGuard(own_id, replica, is_confirmed=confirmed)
         clock_check = ClockCheck(self.author.author, self.replica, self.clock, lambda: False)
         self.pens = SimulatedPens(self.author.author)
-        writer = Writer(self.author.keypair, self.replica, self.pens)
+        writer_class = OneLogWriter if genesis.witnesses else Writer
+        writer = writer_class(self.author.keypair, self.replica, self.pens)
         self.own = OwnLog(
             self.author.keypair,
             self.replica,
@@ -35,6 +48,7 @@ class Harness:
             GossipConfig(),
             guard,
             writer,
+            OwnCalls(replica, own_id),
         )
 
     def take(self, now: Instant = NOW) -> InFlight:

@@ -19,12 +19,12 @@ be voting. Any other peer must meet these conditions instead:
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.consensus.eligibility import Eligibility, Standing
 from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
+from gossipbook.finality.signing.head_check import HeadCheck
 from gossipbook.finality.sync.backfill import Backfill
 from gossipbook.finality.sync.freshness import SealFreshness
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Warn
 from gossipbook.gossip.framework.write_queue import WriteQueue
-from gossipbook.gossip.signing.head_check import HeadCheck
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.log.clock import MAX_CORRECTION_US
 

@@ -1,22 +1,22 @@
 """Signing: turns submissions into entries of the peer's own log, without ever forking it.
 
-"May this key sign?" has one answer, the guard's. The other modules only change the key's state::
+A start takes these steps, and ``pens.py`` makes sure that none of them can go wrong for good::
 
-                   first_state.py: is there reason to doubt the store?
-                      | yes                                     | no
-                      v                                         v
-    UNCONFIRMED --- head_check.py: a link confirms our log --> CONFIRMED --> guard.py: the key is
-         ^          and no obstacle is left (redial_wait.py)     |           a member, and its
-         |                                                       |           clock is right
-         '----- objections.py: a link objects before we sign ----'
+    start.py: is this the last run's store, and could other peers hold more?
+         | they could                                              | no
+         v                                                         v
+    first_link.py: link, and fetch our own entries ----------> guard.py: the key may sign,
+         and after a lost store, redial_wait.py                    if its clock is right
 
 Modules, in reading order::
 
     batch, sign, persist, send  own_log.py, signer.py, round_cap.py
     which log is ours           pens.py
-    whether signing is safe     guard.py, first_state.py
-    the double-sign check       head_check.py, objections.py
-    a lost store                store_recovery.py, redial_wait.py
+    whether signing is safe     guard.py
+    the start                   start.py, first_link.py, your_head.py, duplicate_reports.py
+    a lost store                redial_wait.py, store_recovery.py
     retries                     idempotency.py
     constructing all these      components.py
+
+With witnesses, a key has only one log, so subclasses in ``finality/signing/`` add stricter rules.
 """

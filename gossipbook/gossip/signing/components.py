@@ -2,20 +2,21 @@
 
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.signing.first_state import Findings
-from gossipbook.gossip.signing.guard import ClockCheck, KeyState, SigningGuard
-from gossipbook.gossip.signing.head_check import HeadCheck
+from gossipbook.gossip.signing.first_link import FirstLink
+from gossipbook.gossip.signing.guard import ClockCheck, SigningGuard
+from gossipbook.gossip.signing.idempotency import OwnCalls
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.gossip.signing.pens import Pens, Writer
 from gossipbook.gossip.signing.redial_wait import RedialWait
 from gossipbook.gossip.signing.signer import Signer
+from gossipbook.gossip.signing.start import Findings, Start, examine
 from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.identity import Keypair
 from gossipbook.replica.stored import StoredState
 
 
 class Signing:
-    """Constructs them, for a key that begins as ``findings`` say."""
+    """Puts the signer on top of the other components."""
 
     def __init__(
         self,
@@ -23,41 +24,60 @@ class Signing:
         gossip: Gossip,
         findings: Findings,
         *,
-        stored: StoredState,
-        keypair: Keypair,
-        pens: Pens,
+        own: OwnLog,
+        redial_wait: RedialWait,
+        first_link: FirstLink,
+        store_recovery: StoreRecovery,
     ) -> None:
-        own_id, replica = context.own_id, context.replica
-        self.keypair = keypair
         self.findings = findings
-        guard = SigningGuard(
-            own_id,
-            replica,
-            KeyState.CONFIRMED if findings.first_state.signs_at_once else KeyState.UNCONFIRMED,
-            findings.is_log_damaged,
-        )
-        may_step_back = gossip.peering.clock_sync.may_step_back
-        clock_check = ClockCheck(own_id, replica, context.outbox.clock, may_step_back)
-        writer = Writer(keypair, replica, pens)
-        self.own = OwnLog(keypair, replica, clock_check, context.config, guard, writer)
-        self.redial_wait = RedialWait(context, gossip.peering, findings)
-        self.head_check = HeadCheck(
-            context, gossip, findings=findings, own=self.own, redial_wait=self.redial_wait
-        )
-        self.store_recovery = StoreRecovery(
-            context,
-            write_queue=gossip.write_queue,
-            stored=stored,
-            findings=findings,
-            guard=guard,
-            head_check=self.head_check,
-            redial_wait=self.redial_wait,
-        )
+        self.own = own
+        self.redial_wait = redial_wait
+        self.first_link = first_link
+        self.store_recovery = store_recovery
         self.signer = Signer(
-            context,
-            gossip,
-            own=self.own,
-            head_check=self.head_check,
-            store_recovery=self.store_recovery,
+            context, gossip, own=own, first_link=first_link, store_recovery=store_recovery
         )
-        self.redial_wait.end_callbacks.append(self.signer.on_obstacle_changed)
+        redial_wait.end_callbacks.append(self.signer.on_wait_changed)
+
+
+def plain_signing(
+    context: Context,
+    gossip: Gossip,
+    start: Start,
+    stored: StoredState,
+    keypair: Keypair,
+    pens: Pens,
+) -> Signing:
+    """Construct those of a peer without witnesses. Raises UsageError."""
+    own_id, replica, peering = context.own_id, context.replica, gossip.peering
+    findings = examine(start, own_id, stored, replica, has_addresses=len(peering.address_book) > 0)
+    guard = SigningGuard(own_id, replica, is_confirmed=findings.signs_at_once)
+    own = OwnLog(
+        keypair,
+        replica,
+        ClockCheck(own_id, replica, context.outbox.clock, peering.clock_sync.may_step_back),
+        context.config,
+        guard,
+        Writer(keypair, replica, pens),
+        OwnCalls(replica, own_id),
+    )
+    redial_wait = RedialWait(context, peering, findings)
+    first_link = FirstLink(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
+    store_recovery = StoreRecovery(
+        context,
+        write_queue=gossip.write_queue,
+        stored=stored,
+        findings=findings,
+        guard=guard,
+        first_link=first_link,
+        redial_wait=redial_wait,
+    )
+    return Signing(
+        context,
+        gossip,
+        findings,
+        own=own,
+        redial_wait=redial_wait,
+        first_link=first_link,
+        store_recovery=store_recovery,
+    )

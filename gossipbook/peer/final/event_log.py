@@ -20,6 +20,7 @@ import trio
 
 from gossipbook.finality.finality import Finality
 from gossipbook.finality.signing.fair_share import THROTTLED
+from gossipbook.finality.signing.guard import OTHER_COPY
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.gossip.framework.events import CommandsVoided, FellBehind, ForkProven
 from gossipbook.gossip.framework.interface import Address, Warn
@@ -56,6 +57,8 @@ class FinalLog(EventLog):
         self, event: PeerEvent, address: Address | None, now_s: float, via: PeerId | None = None
     ) -> None:
         match event:
+            case FellBehind() if event.reason == OTHER_COPY:
+                self.peer_line(event, serious=True, reason=event.reason)
             case FellBehind() if event.reason == AWAITS_MEMBERS:
                 self.warn_visibly(str(event), reason=event.reason, **{IS_EVENT: True})
             case CommandsVoided(command_ids):

@@ -13,6 +13,7 @@ from gossipbook.book.commands import OrderId
 from gossipbook.finality.replica.closes import is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed, checkpoints_of
 from gossipbook.finality.replica.roster import RosterProposal
+from gossipbook.finality.signing.guard import OTHER_COPY
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.genesis import Market, time_at
@@ -24,7 +25,6 @@ from gossipbook.gossip.framework.witness_events import (
     is_merely_unlinked,
 )
 from gossipbook.gossip.overlay.status_flags import StatusFlag
-from gossipbook.gossip.signing.guard import OTHER_COPY
 from gossipbook.identity import PeerId
 from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import Reference
@@ -65,10 +65,11 @@ def second_history(peer: PeerView) -> str | None:
     """Return the cause and the remedy if a copy of a witness's store keeps this peer from
     finality: the peer is on another chain of seals than the market, or is such a copy itself.
     """
-    if peer.running.own.guard.has_copy_sealed:
-        return OTHER_COPY
-    finality = peer.running.finality
-    return None if finality is None else finality.consensus.splits.advice
+    if (finality := peer.running.finality) is None:
+        return None
+    return (
+        OTHER_COPY if finality.signing.guard.has_copy_sealed else finality.consensus.splits.advice
+    )
 
 
 def recovery_wait(peer: PeerView) -> str | None:

@@ -12,8 +12,8 @@ from dataclasses import replace
 import trio
 
 from gossipbook.errors import ConnectionLost, NotAMember, RemoteError, Unreachable, UsageError
+from gossipbook.finality.signing.first_state import FOR_SOLE_WITNESS
 from gossipbook.genesis import Genesis
-from gossipbook.gossip.signing.first_state import FileEvidence, FileState, Start
 from gossipbook.identity import Keypair
 from gossipbook.peer.final.invitation import Invitation
 from gossipbook.peer.final.inviter import RETIRED
@@ -53,7 +53,8 @@ async def join(
         folder.require_not_founding()
         is_key_new, is_returning = not folder.key.exists(), folder.network.exists()
         if not is_returning:
-            Start(alone=alone, files=FileEvidence(FileState.NEW))  # raises for a conflict
+            if alone:
+                raise UsageError(FOR_SOLE_WITNESS)
             guest_name = folder.member_name(name)
             keypair = await in_thread(folder.load_or_create_key)
             guest = Guest(invitation, folder, keypair, guest_name, is_key_unused=is_key_new)

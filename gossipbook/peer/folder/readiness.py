@@ -5,11 +5,11 @@ import logging
 import trio
 
 from gossipbook.errors import IdentityForked, Unreachable, UsageError
+from gossipbook.finality.signing.first_state import has_patient_market
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.gossip.framework.interface import FailureCause
 from gossipbook.gossip.overlay.dialling import dial_problems
-from gossipbook.gossip.signing.first_state import has_patient_market
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.folder.resuming import Member
@@ -31,7 +31,7 @@ async def catch_up(peer: Peer, member: Member, *, limit_s: float) -> bool:
     """Wait until the peer can trade, and return whether it can. Give up after ``limit_s``, or after
     ``LINK_S`` if no other peer is linked. Where a market is patient, it may do without one.
     """
-    if final_inspection.has_all_seals(peer) and peer.running.first_state.signs_at_once:
+    if final_inspection.has_all_seals(peer) and peer.running.findings.signs_at_once:
         return True
     waits, called_us = peer._driver.waits, peer._driver.begin_call()
 

@@ -49,7 +49,7 @@ BUGS = {
     "each call counts once": Edit("PrunedCalls.find", ..., "return None"),
     "a surviving key signs again": Edit("NextLog.follow_present_log", ..., "return"),
     "an intact store is not corrupt": Edit("reader._disputed_logs", ..., "return {}"),
-    "an intact store is not lost": Edit("first_state.held_length", ..., "return stored.own_length"),
+    "an intact store is not lost": Edit("evidence.held_length", ..., "return stored.own_length"),
 }
 
 

@@ -25,7 +25,7 @@ from gossipbook.book.order_types import GTC
 from gossipbook.book.payload import MAX_PAYLOAD_BYTES, SELL, Cancellation, Placement, encode_payload
 from gossipbook.finality.messages import kind_of
 from gossipbook.gossip.fetching import News
-from gossipbook.gossip.signing.head_check import MAX_FURTHER_HEADS, YourHead
+from gossipbook.gossip.signing.your_head import MAX_FURTHER_HEADS, YourHead
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, encode_run, sign_entry
 from gossipbook.log.frontier import Head

@@ -17,7 +17,7 @@ from campaigns.folders.signatures import SEALS, Act, Signature, Signatures
 
 from gossipbook.finality.consensus.seal_push import SealPush
 from gossipbook.finality.continuation import state
-from gossipbook.gossip.signing.head_check import HeadCheck
+from gossipbook.finality.signing.head_check import HeadCheck
 from gossipbook.gossip.signing.own_log import OwnLog
 
 MARKET = "TEA"

@@ -14,7 +14,7 @@ from campaigns.folders.steps import Step
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import FileState
+from gossipbook.finality.signing.evidence import FileState
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
 

@@ -30,7 +30,7 @@ from gossipbook.gossip.overlay.peer_exchange import Peers
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId, encode_run, sign_entry
 from gossipbook.log.frontier import ALL_PARTS, Head

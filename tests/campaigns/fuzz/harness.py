@@ -37,8 +37,8 @@ from gossipbook.gossip.framework import interface
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import MAX_ADDRESS_BYTES, Address, LinkId
 from gossipbook.gossip.framework.outbox import Message
-from gossipbook.gossip.signing.first_state import Start
 from gossipbook.gossip.signing.pens import SimulatedPens
+from gossipbook.gossip.signing.start import Start
 from gossipbook.identity import Keypair, PeerId
 from gossipbook.ledger.tree import Reference, block_id
 from gossipbook.log.clock import Instant

@@ -4,7 +4,7 @@ from compatibility.vectors.wire_page import BLOCKS, PAGE
 from reference.authors import at
 
 from gossipbook.finality.messages import decode_message, encode_message
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.author_log import LogBegin
 from gossipbook.log.entry import NO_ENTRY, pack_dependencies, unpack_dependencies
 from gossipbook.log.frontier import Head

@@ -7,7 +7,7 @@ import gossipbook as gb
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Ids
 from gossipbook.gossip.overlay.peering import KeyInUse
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import encode_run
 
 HOST, LIAR, GUEST = range(3)

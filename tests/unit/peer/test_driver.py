@@ -35,7 +35,7 @@ from gossipbook.gossip.anti_entropy import AllHeads
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.overlay.peering import Goodbye
 from gossipbook.gossip.overlay.pings import Pong
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import NO_ENTRY, Entry, EntryId, encode_run
 from gossipbook.log.frontier import Head
 from gossipbook.peer.connections import DROP_PUSHES_ABOVE_BYTES, FAREWELL_S, GIVE_UP_ABOVE_BYTES

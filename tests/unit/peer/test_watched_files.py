@@ -20,7 +20,7 @@ from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import FirstState
+from gossipbook.finality.signing.first_state import FirstState
 from gossipbook.peer import inspection
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.replica.recovery_mark import WATERMARK_KEY
@@ -217,7 +217,7 @@ async def test_cancelled_start_does_not_vouch_for_a_copy():
         async with club.ann():
             pass
     async with club.ann() as ann:
-        assert ann.running.first_state is FirstState.RECOVER
+        assert ann.running.findings.first_state is FirstState.RECOVER
 
 
 @virtual_time
@@ -288,7 +288,7 @@ async def test_store_of_an_older_release_is_protected_from_its_first_start(faili
     time.sleep(FILE_TICK_S)
     shutil.copy(DISK / "ann.db", "copy.db")
     async with club.ann(store="copy.db") as ann:
-        assert ann.running.first_state is FirstState.RECOVER
+        assert ann.running.findings.first_state is FirstState.RECOVER
 
 
 @virtual_time

@@ -9,7 +9,7 @@ from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh, sel
 from gossipbook.errors import InvalidEntry, StoreError
 from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.finality.replica.seal_builder import SealBuilder
-from gossipbook.gossip.signing.first_state import held_length
+from gossipbook.finality.signing.evidence import held_length
 from gossipbook.log.entry import Header, decode_run, encode_run, signed_header
 from gossipbook.log.fork import prove_fork
 from gossipbook.log.seal import FinalSeal, Seal, SealedLog, UpgradeSeal

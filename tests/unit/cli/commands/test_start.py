@@ -16,7 +16,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands import join
 from gossipbook.cli.commands.start import make_market
-from gossipbook.gossip.signing.first_state import FileState
+from gossipbook.finality.signing.evidence import FileState
 from gossipbook.peer.folder import joining
 from gossipbook.peer.folder.founding import found
 from gossipbook.peer.folder.member_folder import MemberFolder

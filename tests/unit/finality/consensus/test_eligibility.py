@@ -10,10 +10,10 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.finality.consensus.eligibility import Fact, Standing
 from gossipbook.finality.consensus.messages import Seals, Votes
+from gossipbook.finality.signing.evidence import FileEvidence, FileState
 from gossipbook.gossip.anti_entropy import Compare
 from gossipbook.gossip.framework.claims import MAX_PAUSES
-from gossipbook.gossip.signing.first_state import FileEvidence, FileState
-from gossipbook.peer.watched_files import FolderStore
+from gossipbook.peer.final.watch import FolderStore
 from gossipbook.services import health
 
 HOST, BOB, CAT = range(3)

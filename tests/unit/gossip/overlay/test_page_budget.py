@@ -8,7 +8,7 @@ from support.tiny_windows import tiny_windows
 
 from gossipbook.gossip.fetching import GetEntries, News
 from gossipbook.gossip.forks import GetIds, Ids
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import encode_run
 from gossipbook.log.frontier import Head
 

@@ -1,7 +1,6 @@
 """The guard: when another process with the key, or a wrong clock, stops this one from signing."""
 
-import pytest
-from reference.authors import GENESIS, START_MS, TestAuthor, at, buy
+from reference.authors import START_MS, TestAuthor, at, buy
 from support.own_log import NOW, NOW_MS, WITNESSED, Harness
 
 from gossipbook.errors import ClockError
@@ -11,14 +10,11 @@ from gossipbook.gossip.signing.guard import KeyState
 from gossipbook.log.clock import Instant
 
 
-@pytest.mark.parametrize(
-    ("genesis", "state"), [(GENESIS, KeyState.CONFIRMED), (WITNESSED, KeyState.SHARED)]
-)
-def test_entries_of_another_process_stop_a_signer_only_with_witnesses(genesis, state):
-    guard = Harness(genesis=genesis).own.guard
+def test_entries_of_another_process_stop_a_signer_with_witnesses():
+    guard = Harness(genesis=WITNESSED).own.guard
     guard.on_persisted()
     guard.on_own_entries()
-    assert guard.key_state is state
+    assert guard.key_state is KeyState.SHARED
 
 
 def test_clock_far_ahead_of_network_median_fails_submit_with_clock_error() -> None:

@@ -141,7 +141,7 @@ def test_log_that_a_clone_has_extended_is_not_continued() -> None:
 
 
 def test_every_submission_is_refused_once_own_log_is_forked() -> None:
-    harness = Harness()
+    harness = Harness(genesis=WITNESSED)
     harness.own.guard._key_state = KeyState.FORKED
     for token in (1, 2):
         harness.own.submit(Submit(token, (buy(1),)), 0)

@@ -35,7 +35,7 @@ from gossipbook.gossip.framework.interface import (
     Verified,
     Verify,
 )
-from gossipbook.gossip.signing.first_state import Start
+from gossipbook.gossip.signing.start import Start
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import NO_ENTRY, Entry, encode_run, signed_header
 from gossipbook.log.fork import prove_fork

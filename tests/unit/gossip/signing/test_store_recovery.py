@@ -26,6 +26,11 @@ def store(request, tmp_path):
     return {"memory": gb.MemoryStore(), "file": path, "user's": PickledStore(path)}[request.param]
 
 
+@pytest.fixture(params=[[], [key(8).peer_id, key(9).peer_id]], ids=["plain", "absent witnesses"])
+def witnesses(request):
+    return request.param
+
+
 def backup_of(path):
     with back_up(path, path.parent / "saved"):
         return path.parent / "saved" / path.name
@@ -72,16 +77,16 @@ async def test_runs_of_any_length_add_up(terms, wait_s, run_s):
 
 
 @virtual_time
-async def test_time_without_a_link_does_not_count():
-    shop, store = Shop(), gb.MemoryStore()
+async def test_time_without_a_link_does_not_count(witnesses):
+    shop, store = Shop(witnesses=witnesses), gb.MemoryStore()
     assert not await run_for(60, shop.open(ANN, VISITOR, store=store, rejoin=True))
     async with shop.open(VISITOR), shop.open(ANN, VISITOR, store=store, rejoin=True) as ann:
         assert await seconds_to_submit(ann) > 43
 
 
 @virtual_time
-async def test_store_that_has_regained_its_log_only_settles_again(store):
-    shop = Shop()
+async def test_store_that_has_regained_its_log_only_settles_again(store, witnesses):
+    shop = Shop(witnesses=witnesses)
     async with shop.open(BOB, ANN) as bob:
         await shop.trade_and_leave(bob)
         assert not await run_for(2, shop.open(ANN, BOB, store=store, rejoin=True))
@@ -126,8 +131,8 @@ async def test_restored_reader_recovers_only_once(tmp_path):
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @virtual_time
-async def test_backup_does_not_trust_the_echo_of_its_own_entry(is_restarted, tmp_path):
-    shop = Shop()
+async def test_backup_does_not_trust_the_echo_of_its_own_entry(is_restarted, tmp_path, witnesses):
+    shop = Shop(witnesses=witnesses)
     assert await run_for(1, shop.open(ANN, store=tmp_path / "ann.db", alone=True))
     options = {"store": backup_of(tmp_path / "ann.db"), "rejoin": True}
     async with shop.open(VISITOR) as visitor:
@@ -145,8 +150,8 @@ async def test_backup_does_not_trust_the_echo_of_its_own_entry(is_restarted, tmp
 
 @pytest.mark.parametrize("signs", [False, True])
 @virtual_time
-async def test_start_without_rejoin_clears_the_mark_only_by_signing(signs):
-    shop, store = Shop(), gb.MemoryStore()
+async def test_start_without_rejoin_clears_the_mark_only_by_signing(signs, witnesses):
+    shop, store = Shop(witnesses=witnesses), gb.MemoryStore()
     async with shop.open(VISITOR):
         assert not await run_for(2, shop.open(ANN, VISITOR, store=store, rejoin=True))
         async with shop.open(ANN, store=store) as ann:
@@ -204,8 +209,8 @@ async def test_restart_remembers_an_entry_that_has_proven_a_longer_log(looks_int
 
 
 @virtual_time
-async def test_pause_takes_back_only_the_time_of_its_own_run():
-    shop, options = Shop(), {"store": gb.MemoryStore(), "rejoin": True}
+async def test_pause_takes_back_only_the_time_of_its_own_run(witnesses):
+    shop, options = Shop(witnesses=witnesses), {"store": gb.MemoryStore(), "rejoin": True}
     async with shop.open(VISITOR):
         assert not await run_for(30, shop.open(ANN, VISITOR, **options))
         async with shop.open(ANN, VISITOR, **options) as ann:

@@ -2,6 +2,7 @@
 
 import pytest
 from reference.authors import GENESIS, START_MS, TestAuthor, at, buy, fresh
+from support.own_log import WITNESSED
 from support.protocol_driver import CONFIG, Peer, key, outputs_of, ping, sent_messages
 
 from gossipbook.book.payload import encode_payload
@@ -34,7 +35,7 @@ from gossipbook.gossip.framework.outbox import Message
 from gossipbook.gossip.overlay.peering import Goodbye, KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.push import SAVED_ROUNDS
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.clock import Instant
 from gossipbook.log.entry import (
     MAX_SEQ,
@@ -586,9 +587,9 @@ def test_signing_needs_more_confirmations_than_duplicate_key_reports(
 def test_new_link_has_time_to_object_before_a_signer_signs_unasked(
     length: int | None, is_confirming: bool
 ) -> None:
-    peer = Peer()
+    peer = Peer(genesis=WITNESSED)
     peer.submit(1)
-    head_check, head = peer.protocol._head_check, peer.protocol.replica.head(key(1).peer_id)
+    head_check, head = peer.protocol._first_link, peer.protocol.replica.head(key(1).peer_id)
     assert head_check.may_sign_unasked()
     peer.link(1, 2, b"", dialled=False)
     if length is not None:

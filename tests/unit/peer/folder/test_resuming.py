@@ -23,7 +23,7 @@ from unit.peer.folder.markets import (
 
 import gossipbook as gb
 from gossipbook.finality.signing import recovery_wait
-from gossipbook.gossip.signing.first_state import FirstState
+from gossipbook.finality.signing.first_state import FirstState
 from gossipbook.peer.final import watch, watermark
 from gossipbook.peer.final.inviter import RETIRED
 from gossipbook.peer.folder import joining, readiness
@@ -128,7 +128,7 @@ async def test_restart_does_not_end_the_wait_of_a_copy_for_absent_members(monkey
     async with gb.open_folder("copy") as bob, start("ann"):
         await until(lambda: bob.running.awaits_only_recovery, "ann has confirmed his log")
     async with gb.open_folder("copy") as bob:
-        assert bob.running.first_state is FirstState.RECOVER  # cat may hold later seals
+        assert bob.running.findings.first_state is FirstState.RECOVER  # cat may hold later seals
 
 
 async def test_successor_without_a_watermark_recovers_once_and_is_told_why(caplog):
@@ -166,7 +166,7 @@ async def test_former_founder_is_told_of_a_lost_store_only_until_she_has_recover
         assert "is lost" in caplog.text
         caplog.clear()
         ann = await trade(start("ann"))
-    assert ann.running.first_state is FirstState.RETURN and "recover" not in caplog.text
+    assert ann.running.findings.first_state is FirstState.RETURN and "recover" not in caplog.text
 
 
 async def test_founder_with_a_replaced_key_takes_her_market_back():
@@ -263,7 +263,7 @@ async def test_copy_gives_its_own_bill_after_a_close_with_a_warning(caplog):
     assert "may be short" in caplog.text
 
 
-async def test_folder_of_a_network_without_witnesses_opens_and_keeps_its_watermark():
+async def test_folder_of_a_network_without_witnesses_opens_and_does_not_trust_an_empty_store():
     folder = MemberFolder(Path("ann"))
     folder.path.mkdir(0o700)
     genesis, keypair = gb.Genesis("exchange", [gb.Market("DEMO")]), gb.Keypair.generate()
@@ -274,4 +274,8 @@ async def test_folder_of_a_network_without_witnesses_opens_and_keeps_its_waterma
     async with gb.open_folder("ann", listen=False) as ann:
         await ann.submit(ORDER)
         assert len(ann.orders("DEMO")) == 2
-    assert folder.watched.watermark.exists()
+    for path in folder.path.glob("me.db*"):
+        path.unlink()
+    async with gb.open_folder("ann", listen=False) as ann:
+        with pytest.raises(gb.OwnHeadUnconfirmed):
+            await ann.submit(ORDER)

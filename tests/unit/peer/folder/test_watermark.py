@@ -12,7 +12,7 @@ from support.trio_peers import until
 from unit.peer.folder.markets import place, start, trade
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import FileState
+from gossipbook.finality.signing.evidence import FileState
 from gossipbook.peer.final.watermark import Watermark, mark_running, mark_stopped
 from gossipbook.peer.folder.founding import DEFAULT_MARKET, found
 from gossipbook.peer.folder.member_folder import MemberFolder

@@ -10,16 +10,10 @@ from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
-from gossipbook.gossip.signing.first_state import (
-    CONFLICTS,
-    TABLE,
-    Fact,
-    FileEvidence,
-    FileState,
-    FirstState,
-)
-from gossipbook.gossip.signing.signer import UNCHECKED
-from gossipbook.peer.watched_files import FolderStore
+from gossipbook.finality.signing.evidence import FileEvidence, FileState
+from gossipbook.finality.signing.first_state import CONFLICTS, TABLE, Fact, FirstState
+from gossipbook.finality.signing.head_check import UNCHECKED
+from gossipbook.peer.final.watch import FolderStore
 from gossipbook.replica.stored import NEVER
 
 KEY = keypair(1)
@@ -43,8 +37,6 @@ async def opening(facts, path):
     genesis = CLUB.changed(witnesses=CLUB.members) if Fact.OTHER_ROLE in facts else CLUB
     if Fact.HOSTED in facts:
         genesis = CLUB.changed(witnesses=[keypair(2).peer_id])
-    elif {Fact.ACCEPT_LOSS, Fact.NO_WITNESSES} <= facts:
-        genesis = CLUB.changed(witnesses=())
     store = gb.MemoryStore() if facts == {Fact.INCOMPLETE_STORE} else gb.SqliteStore(path)
     async with gb.open_peer(genesis, KEY, store=store, alone=True) as peer:
         if Fact.UNUSED_FILE not in facts:
@@ -58,7 +50,6 @@ async def opening(facts, path):
         evidence = FileEvidence(state, 0, seal_number, is_guest=Fact.NEEDS_LINK in facts)
         store = FolderStore(path, evidence)
     options = {"rejoin": Fact.REJOIN in facts, "transport": gb.MemoryNetwork().transport()}
-    options["accept_loss"] = Fact.ACCEPT_LOSS in facts
     if facts & {Fact.ALONE, Fact.NOT_ALONE}:
         options["alone"] = Fact.ALONE in facts
     if Fact.ADDRESSES in facts:
@@ -85,7 +76,7 @@ async def test_each_row_decides_a_real_start(row, tmp_path, make_incomplete):
     if Fact.INCOMPLETE_STORE in row.facts:
         make_incomplete()
     async with context as peer:
-        assert peer.running.first_state is row.state
+        assert peer.running.findings.first_state is row.state
         with suppress(gb.OwnHeadUnconfirmed):
             await peer.submit(limit(), client_id=1)
         has_signed = peer.running.own.calls.find(1) is not None
@@ -167,6 +158,6 @@ async def test_former_sole_witness_is_checked_by_a_member_that_answers(tmp_path,
         store = FolderStore(tmp_path / "me.db", FileEvidence(FileState.UNTOUCHED))
         options["transport"] = network.transport()
         async with gb.open_peer(genesis, KEY, store=store, **options) as original:
-            assert original.running.first_state is FirstState.RETURN
+            assert original.running.findings.first_state is FirstState.RETURN
             assert (await original.submit(limit())).order_id.seq == 2
     assert UNCHECKED not in caplog.text

@@ -1,20 +1,24 @@
 """Reports of another process with our key count once per peer, and briefly outlast their link."""
 
+import pytest
+from reference.authors import GENESIS
+from support.own_log import WITNESSED
 from support.protocol_driver import Peer, key, outputs_of, sent_messages
 
 from gossipbook.gossip.framework.interface import Dial, DialFailed, LinkDown, LinkUp
 from gossipbook.gossip.overlay.peering import KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
-from gossipbook.gossip.signing.head_check import YourHead
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import NO_ENTRY
 from gossipbook.log.frontier import Head
 
 CONFIRMATION = YourHead(Head(key(1).peer_id, 0, NO_ENTRY))
 
 
-def disputed_peer():
+@pytest.fixture(params=[GENESIS, WITNESSED], ids=["plain", "witness"])
+def peer(request):
     """Return a peer whose log link 1 has confirmed. Link 2 has reported a duplicate, and closed."""
-    peer = Peer(alone=False)
+    peer = Peer(alone=False, genesis=request.param)
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     peer.receive(1, CONFIRMATION)
@@ -37,8 +41,7 @@ def run(peer, seconds, links=(1,)):
     return dial_count
 
 
-def test_report_outlasts_its_link_by_ten_seconds_while_its_sender_is_redialled():
-    peer = disputed_peer()
+def test_report_outlasts_its_link_by_ten_seconds_while_its_sender_is_redialled(peer):
     run(peer, 5)
     assert run(peer, 4) >= 2, "the usual back-off has reached 4 s"
     assert "another process uses this key" in str(peer.protocol.submit_obstacle())
@@ -46,8 +49,7 @@ def test_report_outlasts_its_link_by_ten_seconds_while_its_sender_is_redialled()
     assert peer.protocol.submit_obstacle() is None
 
 
-def test_report_ends_when_its_sender_confirms_our_log_on_a_new_link():
-    peer = disputed_peer()
+def test_report_ends_when_its_sender_confirms_our_log_on_a_new_link(peer):
     peer.link(3, 3, b"three", dialled=True)
     run(peer, 15, links=(1, 3))
     assert not peer.protocol.own.guard.is_confirmed, "it does not expire while its sender is linked"
@@ -56,8 +58,7 @@ def test_report_ends_when_its_sender_confirms_our_log_on_a_new_link():
     assert peer.protocol.own.guard.is_confirmed
 
 
-def test_member_counts_once_however_many_links_it_reports_on():
-    peer = disputed_peer()
+def test_member_counts_once_however_many_links_it_reports_on(peer):
     for link in (3, 4):
         peer.handle(LinkUp(link, key(3).peer_id, None, dialled=False, process=bytes([link])))
         peer.receive(link, KeyInUse())

@@ -4,9 +4,12 @@ import pytest
 from reference.authors import TestAuthor
 from support.edits import Edit, plant
 from support.lies import ORDER, Club, trade_at
+from support.own_log import WITNESSED
 from support.protocol_driver import Peer, outputs_of, ping
 
 import gossipbook as gb
+from gossipbook.finality.signing.head_check import CheckPhase
+from gossipbook.finality.signing.length_claims import MAX_COHORTS, LengthClaims
 from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Ids
@@ -14,8 +17,7 @@ from gossipbook.gossip.framework.interface import DropLink, TimerFired
 from gossipbook.gossip.overlay.peering import KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
-from gossipbook.gossip.signing.head_check import CheckPhase, YourHead
-from gossipbook.gossip.signing.objections import MAX_COHORTS, LengthClaims
+from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.log.entry import decode_run, encode_run
 
 LIAR, TRADER = 4, 5
@@ -117,8 +119,8 @@ def test_head_that_contradicts_our_log_does_not_confirm_it(is_contradicted):
 
 
 def test_true_claim_still_counts_after_a_false_one_has_expired():
-    author, holder, lagging, liar = range(4)
-    club = Club(4, witnesses=0, link=gb.Link(latency=(0.1, 0.1)))
+    lagging, liar, author, holder = range(4)
+    club = Club(4, witnesses=2, link=gb.Link(latency=(0.1, 0.1)))
     club.run_for(3)
     club.partition({author, holder})
     club.submit(author, ORDER)
@@ -150,8 +152,9 @@ def test_further_keys_can_renew_a_claim_only_a_few_times():
     assert claims.add(b"fresh", 7, has_delivered=True)
 
 
-def test_claim_of_the_only_link_never_expires():
-    club = Club(2, witnesses=0)
+@pytest.mark.parametrize("witnesses", [0, 1])
+def test_claim_of_the_only_link_never_expires(witnesses):
+    club = Club(2, witnesses=witnesses)
     club.run_for(1)
     club.lie(0, YourHead, overstated)
     club.reboot(1)
@@ -227,8 +230,8 @@ def test_plain_members_that_report_a_second_process_do_not_stop_unasked_entries(
         )
         club.reboot(liar)
     club.run_for(2)
-    head_check = club.peers[0].running._head_check
-    assert head_check._is_disputed_by_members() and head_check.may_sign_unasked()
+    head_check = club.peers[0].running._first_link
+    assert head_check._is_disputed() and head_check.may_sign_unasked()
 
 
 AUTHOR, HOLDER, *LIARS = range(3, 8)
@@ -309,13 +312,13 @@ def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
         return not witness.finality.consensus.eligibility.obstacles()
 
     assert club.seconds_until(may_vote, at_most=8) >= 4
-    witness._head_check.on_new_address()
+    witness._first_link.on_new_address()
     assert club.seconds_until(may_vote, at_most=8) >= 4
 
 
 @pytest.mark.parametrize(("delay_ms", "grace_ms"), [(100, 1_000), (300, 1_800), (1_500, 6_000)])
 def test_grace_period_without_a_pong_follows_the_delay_of_the_first_claim(delay_ms, grace_ms):
-    peer = Peer(b"contact", alone=False)
+    peer = Peer(b"contact", alone=False, genesis=WITNESSED)
     peer.link(1, 2, b"contact", dialled=True)
     peer.now_us += delay_ms * 1_000
     peer.receive(1, YourHead(peer.protocol.replica.head(peer.protocol.own_id)))
@@ -386,7 +389,7 @@ def test_submit_that_waits_for_the_clock_does_not_blame_an_earlier_write():
 
 def asking_peer():
     """Return an unconfirmed peer with two silent links, and the answer that confirms its log."""
-    peer = Peer(alone=False)
+    peer = Peer(alone=False, genesis=WITNESSED)
     peer.link(1, 2, b"two", dialled=True)
     peer.link(2, 3, b"three", dialled=True)
     return peer, YourHead(peer.protocol.replica.head(peer.protocol.own_id))
@@ -394,7 +397,7 @@ def asking_peer():
 
 def test_phase_follows_the_answers():
     peer, confirmation = asking_peer()
-    check = peer.protocol._head_check
+    check = peer.protocol._first_link
     assert check.phase is CheckPhase.ASKING
     peer.receive(1, confirmation)
     assert check.phase is CheckPhase.GRACE
@@ -412,7 +415,7 @@ def test_answer_that_lists_a_log_of_another_key_ends_the_link():
 
 def test_questions_do_not_end_an_overdue_grace_period():
     peer, confirmation = asking_peer()
-    check = peer.protocol._head_check
+    check = peer.protocol._first_link
     peer.receive(1, confirmation)
     check._outbox.now_us += 1_000_000
     assert not check.permits_signing() and check.phase is CheckPhase.GRACE
@@ -422,11 +425,11 @@ def test_questions_do_not_end_an_overdue_grace_period():
 
 def test_remedy_prefers_missing_entries_to_a_full_peer_to_the_addresses():
     peer, confirmation = asking_peer()
-    assert "or join a running peer." in str(peer.protocol.submit_obstacle())
+    assert str(peer.protocol.submit_obstacle()).endswith("or join a running peer")
     peer.receive(1, Ping(ping_token(StatusFlag.FULL, 1), 0))
-    assert "This peer keeps trying." in str(peer.protocol.submit_obstacle())
+    assert str(peer.protocol.submit_obstacle()).endswith("This peer keeps trying")
     peer.receive(2, overstated(confirmation, None))
-    assert "Wait until they are fetched." in str(peer.protocol.submit_obstacle())
+    assert str(peer.protocol.submit_obstacle()).endswith("Wait until they are fetched")
 
 
 def test_linked_peer_in_its_grace_period_blames_no_address():

@@ -1,0 +1,137 @@
+"""The components of signing with witnesses, where a key has one log at a time."""
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from gossipbook.finality.replica.replica import SealedReplica, as_sealed
+from gossipbook.finality.signing.evidence import FileEvidence
+from gossipbook.finality.signing.first_state import KeyFindings, examine
+from gossipbook.finality.signing.guard import ForkGuard
+from gossipbook.finality.signing.head_check import HeadCheck, Wait
+from gossipbook.finality.signing.pruned_orders import PrunedCalls
+from gossipbook.finality.signing.redial_wait import WitnessRedialWait
+from gossipbook.finality.signing.store_recovery import WitnessStoreRecovery
+from gossipbook.gossip.components import Gossip
+from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.signing.components import Signing
+from gossipbook.gossip.signing.guard import ClockCheck
+from gossipbook.gossip.signing.own_log import Backpressure, OwnLog, Reissues
+from gossipbook.gossip.signing.pens import Writer
+from gossipbook.gossip.signing.round_cap import ExpectedMarket
+from gossipbook.gossip.wiring import Setup
+from gossipbook.identity import PeerId
+from gossipbook.log.entry import Entry
+from gossipbook.log.frontier import Head
+
+
+class Queries(NamedTuple):
+    """What signing asks of the components that are constructed after it."""
+
+    is_excluded: Callable[[], bool]
+    is_syncing: Callable[[], bool]
+    """Returns whether a checkpoint is being fetched, which may contain our entries."""
+    are_votes_unknown: Callable[[], bool]
+    """Returns whether the key is a witness that does not know yet from which seal it votes."""
+    waits: Callable[[], Sequence[Wait]]
+    expected_market: ExpectedMarket
+
+
+class WitnessSigning(Signing):
+    """Constructs them. Raises UsageError if the start could fork the key."""
+
+    findings: KeyFindings
+    redial_wait: WitnessRedialWait
+    store_recovery: WitnessStoreRecovery
+
+    def __init__(
+        self,
+        setup: Setup,
+        context: Context,
+        gossip: Gossip,
+        *,
+        files: FileEvidence | None,
+        backpressure: Backpressure,
+        queries: Queries,
+    ) -> None:
+        own_id, replica, peering = context.own_id, as_sealed(context.replica), gossip.peering
+        self.keypair, stored = setup.keypair, setup.stored
+        has_addresses = len(peering.address_book) > 0
+        findings = examine(setup.start, files, own_id, stored, replica, has_addresses=has_addresses)
+        self.guard = ForkGuard(
+            own_id,
+            replica,
+            is_confirmed=findings.signs_at_once,
+            is_log_corrupt=findings.is_log_damaged,
+            is_excluded=queries.is_excluded,
+        )
+        own = OwnLog(
+            setup.keypair,
+            replica,
+            ClockCheck(own_id, replica, context.outbox.clock, peering.clock_sync.may_step_back),
+            context.config,
+            self.guard,
+            OneLogWriter(setup.keypair, replica, setup.pens),
+            PrunedCalls(replica, own_id),
+            backpressure,
+            queries.expected_market,
+            Reissues() if replica.genesis.continues is None else UnsealedEntries(replica, own_id),
+        )
+        redial_wait = WitnessRedialWait(context, peering, findings)
+        self.head_check = HeadCheck(
+            context,
+            gossip,
+            findings=findings,
+            own=own,
+            redial_wait=redial_wait,
+            waits=queries.waits,
+            is_syncing=queries.is_syncing,
+        )
+        store_recovery = WitnessStoreRecovery(
+            context,
+            write_queue=gossip.write_queue,
+            stored=stored,
+            findings=findings,
+            guard=self.guard,
+            first_link=self.head_check,
+            redial_wait=redial_wait,
+            are_votes_unknown=queries.are_votes_unknown,
+        )
+        redial_wait.end_callbacks.append(self.head_check.follow_waits)
+        super().__init__(
+            context,
+            gossip,
+            findings,
+            own=own,
+            redial_wait=redial_wait,
+            first_link=self.head_check,
+            store_recovery=store_recovery,
+        )
+
+
+class OneLogWriter(Writer):
+    """Writes the key's present log, which the double-sign check protects in place of a pen."""
+
+    def next_head(self, hlc: int, payload: bytes) -> Head:
+        return self._replica.head(self._replica.writing.log)
+
+    def on_persisted(self, entry: Entry) -> None:
+        pass
+
+    def leave_pen(self) -> None:
+        pass
+
+
+class UnsealedEntries(Reissues):
+    """Our entries that the previous network of a continuation has left unsealed."""
+
+    def __init__(self, replica: SealedReplica, own_id: PeerId) -> None:
+        self._replica = replica
+        self._own_id = own_id
+
+    def next(self) -> tuple[int, bytes] | None:
+        entry = self._replica.pruned_history.to_reissue.next(self._replica.length_of(self._own_id))
+        return None if entry is None else (entry.kind, entry.payload)
+
+    def by_seq(self) -> dict[int, tuple[int, bytes]]:
+        entries = self._replica.pruned_history.to_reissue.entries()
+        return {entry.seq: (entry.kind, entry.payload) for entry in entries}
