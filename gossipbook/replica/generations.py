@@ -15,7 +15,7 @@ generation ``MAX_GENERATION``, which bounds what a key can add to every checkpoi
 ``log/ids.py`` names these logs, and ``finality/signing/next_log.py`` is the member's side.
 """
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from gossipbook.errors import RemoteError
@@ -29,6 +29,7 @@ from gossipbook.log.ids import (
     log_of_generation,
     log_order,
 )
+from gossipbook.replica.membership import Membership
 
 GENERATIONS_LEVEL: Final = 3
 
@@ -45,19 +46,22 @@ def judge_proofs(
     network_id: bytes,
     *,
     level: int,
-    witnesses: Container[PeerId],
-    is_open: Callable[[LogId], bool],
+    membership: Membership,
+    later_logs: Mapping[PeerId, LogId],
+    is_closed: Callable[[PeerId], bool],
 ) -> Forked:
     """Return the effect of a seal's proofs, at the ``level`` that the seal leaves in force.
 
-    The other arguments describe the state before the seal. ``is_open`` returns whether a log is the
-    present one of a member, and has not ended. Honest witnesses seal only one valid proof of such a
-    log. Any other proof has no effect, or an old one could erase a later log.
+    The other arguments describe the state before the seal. Honest witnesses seal only one valid
+    proof of a member's present log. Any other has no effect, or an old one could erase a later log.
     """
-    forked = Forked({}, {})
+    forked, witnesses = Forked({}, {}), membership.witnesses
     for data in proofs:
         proof = _verified(data, network_id)
-        if proof is not None and is_open(proof.author):
+        if proof is None or proof.author != later_logs.get(proof.key, proof.key):
+            continue
+        is_member = membership.members is None or proof.key in membership.members
+        if is_member and not is_closed(proof.key):
             survives = level >= GENERATIONS_LEVEL and may_have_next(proof.author, witnesses)
             (forked.surviving if survives else forked.closed).setdefault(proof.key, proof)
     return forked

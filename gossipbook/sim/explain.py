@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from gossipbook.genesis import Market
 from gossipbook.identity import short
 from gossipbook.log.frontier import Head
-from gossipbook.log.ids import LogId, is_first_log, numbered
+from gossipbook.log.ids import LogId, first_number_of, is_first_log
 from gossipbook.sim.simulated_peer import SimulatedPeer
 from gossipbook.sim.topology import Topology
 from gossipbook.transport.link_model import Partition
@@ -74,7 +74,7 @@ def _frontier_differences(peers: Sequence[SimulatedPeer]) -> list[str]:
 def _name_of(log: LogId) -> str:
     if is_first_log(log):
         return f"author {short(log)}"
-    _, first_number = numbered(log, 0)
+    first_number = first_number_of(log)
     return f"author {short(log)}, log from seq {first_number}"
 
 
