@@ -34,6 +34,8 @@ class Repairs:
     def __init__(self) -> None:
         self.count = 0
         """The number of repairs so far."""
+        self.error_count = 0
+        """The number of those that followed an error, and not a recheck."""
         self.rebuild_from_logs: Callable[[MarketReplica], Update | None] | None = None
         """Replaces a market's segments and engine. None unless history is packed."""
         self._errors: list[tuple[str, str]] = []
@@ -70,6 +72,7 @@ class Repairs:
     def _record(self, market: MarketReplica, error: Exception) -> None:
         self._errors.append((market.symbol, f"{type(error).__name__}: {error}"))
         self.count += 1
+        self.error_count += 1
 
     def _rebuild(self, market: MarketReplica, *, watched: bool) -> Update | None:
         try:

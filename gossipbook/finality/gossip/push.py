@@ -10,7 +10,7 @@ from functools import cached_property
 
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.push import PushGossip
-from gossipbook.gossip.targets import BACKUP
+from gossipbook.gossip.targets import BACKUP, PUSH
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.entry import Entry
 from gossipbook.replica.replica import Added
@@ -54,6 +54,16 @@ class WitnessPush(PushGossip):
         for author, length in delivery.missing_dependencies(dependents).items():
             self._fetching.presume(link, author, length)
             self._fetching.want(author, self._pull_delay_us(link, author), length)
+
+    def offer_own_tail(self, link: Link) -> None:
+        """Spread our unsealed entries again if a new link lacks some. A cancel that was signed
+        offline must not wait for an exchange of heads, which a state sync holds back.
+        """
+        log = self._replica.log_of(self._own_id)
+        if log is None:
+            return
+        if log.length > max(log.sealed_length, link.presumed_length(log.author)):
+            self.spread(log.author, PUSH)
 
     def push_before_seal(self) -> None:
         """At a sole witness, push the pending entries now, or the seal's receivers fetch them."""

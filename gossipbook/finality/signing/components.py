@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from gossipbook.finality.gossip.components import WitnessGossip
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed
 from gossipbook.finality.signing.evidence import FileEvidence
 from gossipbook.finality.signing.first_state import KeyFindings, examine
@@ -11,7 +12,6 @@ from gossipbook.finality.signing.head_check import HeadCheck, Wait
 from gossipbook.finality.signing.pruned_orders import PrunedCalls
 from gossipbook.finality.signing.redial_wait import WitnessRedialWait
 from gossipbook.finality.signing.store_recovery import WitnessStoreRecovery
-from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.signing.components import Signing
 from gossipbook.gossip.signing.guard import ClockCheck
@@ -47,7 +47,7 @@ class WitnessSigning(Signing):
         self,
         setup: Setup,
         context: Context,
-        gossip: Gossip,
+        gossip: WitnessGossip,
         *,
         files: FileEvidence | None,
         backpressure: Backpressure,

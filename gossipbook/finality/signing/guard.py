@@ -118,6 +118,10 @@ class ForkGuard(SigningGuard):
         )
 
     @property
+    def is_between_logs(self) -> bool:
+        return self._replica.is_owner_between_logs()
+
+    @property
     def has_ended(self) -> bool:
         return self.is_forked or self._replica.is_closed(self._own_id)
 

@@ -36,12 +36,12 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 
 from gossipbook.errors import GossipbookError, OwnHeadUnconfirmed
+from gossipbook.finality.gossip.components import WitnessGossip
 from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.finality.signing.first_state import FirstState, KeyFindings, has_patient_market
 from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.length_claims import LengthClaims
 from gossipbook.finality.signing.redial_wait import WAYS_OUT, WitnessRedialWait
-from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.fetching import MAX_REQUESTED_SEQ, GetEntries
 from gossipbook.gossip.framework.claims import CLAIM_PAUSE_US, ClaimTimer
 from gossipbook.gossip.framework.component import Context
@@ -146,13 +146,14 @@ class HeadCheck(FirstLink):
     """Decides from the links' answers whether it is safe to sign in the key's one log."""
 
     _replica: SealedReplica
+    _gossip: WitnessGossip
     _guard: ForkGuard
     _redial_wait: WitnessRedialWait
 
     def __init__(
         self,
         context: Context,
-        gossip: Gossip,
+        gossip: WitnessGossip,
         *,
         findings: KeyFindings,
         own: OwnLog,
@@ -374,6 +375,10 @@ class HeadCheck(FirstLink):
         self._paused_until_us = None
         if not is_mere_claim:
             self._any_claim_timer.reset()
+
+    def _on_first_answer(self, link: Link) -> None:
+        self._request_missing(link)
+        self._gossip.push.offer_own_tail(link)
 
     def _request_missing(self, link: Link) -> None:
         """Request the last claimed entry separately too, because it proves the whole claim, even if

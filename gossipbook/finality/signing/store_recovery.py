@@ -71,7 +71,7 @@ class WitnessStoreRecovery(StoreRecovery):
         log = replica.log_of(self._own_id) or next(replica.key_logs.of(self._own_id), None)
         if log is None or self._guard.is_key_shared:
             return
-        if replica.is_owner_between_logs():
+        if self._guard.is_between_logs:
             return  # the rest of a void branch may be gone, and the next log needs none of it
         proven_length = max(numbered(log.author, log.proven_length)[1], self._mark.proven_length)
         if proven_length > replica.length_of(self._own_id):

@@ -257,8 +257,7 @@ class FirstLink(Component):
         for listed in (head, *message.further):
             self._gossip.push.on_head(link, listed, from_frontier=True)
         if is_first:
-            self._request_missing(link)
-            self._gossip.push.offer_own_tail(link)
+            self._on_first_answer(link)
         holds_our_entry = agrees and 0 < head.length <= self._replica.head(head.author).length
         self._redial_wait.on_answer(
             holds_our_entry=holds_our_entry or any(map(self._is_our_head, message.further)),
@@ -337,6 +336,9 @@ class FirstLink(Component):
             answer.asked_us = self._outbox.now_us
             last_seq = max(self._gossip.fetching.length(own) - 1, 0)
             self._outbox.send(link.id, GetIds(own, (last_seq, last_seq + 1)))
+
+    def _on_first_answer(self, link: Link) -> None:
+        self._request_missing(link)
 
     def _request_missing(self, link: Link) -> None:
         answer, fetching = self._answers[link], self._gossip.fetching

@@ -39,6 +39,11 @@ def test_no_component_assigns_attribute_of_another() -> None:
     assert not wrong
 
 
+def test_finality_replaces_no_attribute_of_the_market() -> None:
+    owners = {owner for owner, _ in written(PACKAGE / "finality/finality.py")}
+    assert owners == {"self.pruning", "self.recovery_wait"}  # which are finality's own
+
+
 def test_each_link_attribute_is_assigned_by_one_module() -> None:
     writers: dict[str, set[str]] = {}
     for path in FILES:
