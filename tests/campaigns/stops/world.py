@@ -13,10 +13,10 @@ from campaigns.stops.judge import QUANTITIES, Judge
 from campaigns.stops.steps import stable_name
 
 import gossipbook as gb
+from gossipbook import key_usage
 from gossipbook.peer.final import watermark
 from gossipbook.peer.folder import joining
 from gossipbook.testing.determinism import run_deterministically
-from gossipbook.util import key_usage
 
 TEA = gb.Market("TEA")
 KEYS = {

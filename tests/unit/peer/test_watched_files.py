@@ -21,6 +21,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook.finality.signing.first_state import FirstState
+from gossipbook.key_usage import record_networks
 from gossipbook.peer import inspection
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.replica.recovery_mark import WATERMARK_KEY
@@ -28,7 +29,6 @@ from gossipbook.replica.stored import Write
 from gossipbook.storage.sqlite.database import MAX_PEERS
 from gossipbook.storage.sqlite.store import OpenSqliteStore
 from gossipbook.util.birth_time import birth_ns
-from gossipbook.util.key_usage import record_networks
 
 pytestmark = pytest.mark.long
 

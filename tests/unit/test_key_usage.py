@@ -10,9 +10,9 @@ import pytest
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
-from gossipbook.util import key_usage
+from gossipbook import key_usage
+from gossipbook.key_usage import record_networks, used_networks
 from gossipbook.util.birth_time import birth_ns
-from gossipbook.util.key_usage import record_networks, used_networks
 
 KEY, RECORD = Path("disk/ann.key"), Path("disk/ann.key.networks")
 
