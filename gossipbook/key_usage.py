@@ -14,28 +14,35 @@ from collections.abc import Iterable
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
+from typing import NamedTuple
 
 from gossipbook.util.birth_time import birth_ns
 from gossipbook.util.disk import writing
 
 
-def used_networks(key_file: Path) -> list[bytes] | None:
-    """Return the ids of all networks in which a key has run; None if that is unknown. A record in a
-    read-only folder does not count, because no start could have added to it.
+class Usage(NamedTuple):
+    """The content of a key's record."""
+
+    networks: list[bytes]
+    """The ids of the networks in which the key has run."""
+    is_complete: bool
+    """False if it may have run in others too: the record is a copy, or lies in a read-only folder,
+    where no start could have added to it.
     """
+
+
+def read_usage(key_file: Path) -> Usage | None:
+    """Return a key's record; None if it has none, or a corrupt one."""
     record = _record_of(key_file)
-    with suppress(OSError, ValueError):
-        fingerprint, networks = _read(record)
-        if fingerprint == _fingerprint(key_file, record) and os.access(record.parent, os.W_OK):
-            return networks
-    return None
-
-
-def listed_networks(key_file: Path) -> list[bytes] | None:
-    """Return the ids in a key's record, even if that may be out of date; None if it has none."""
-    with suppress(OSError, ValueError):
-        return _read(_record_of(key_file))[1]
-    return None
+    try:
+        fingerprint, *lines = record.read_text("ascii").split()
+        networks = [*map(bytes.fromhex, lines)]
+    except OSError, ValueError:
+        return None
+    is_original = False
+    with suppress(OSError):  # the key's file may be gone by now
+        is_original = fingerprint == _fingerprint(key_file, record)
+    return Usage(networks, is_complete=is_original and os.access(record.parent, os.W_OK))
 
 
 def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:
@@ -48,18 +55,12 @@ def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:
             lines = [_fingerprint(key_file, Path(draft.name)), *map(bytes.hex, networks)]
             draft.write("".join(f"{line}\n" for line in lines).encode())
     except OSError:
-        if used_networks(key_file) is not None:
+        if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record.unlink()
 
 
 def _record_of(key_file: Path) -> Path:
     return Path(f"{key_file}.networks")
-
-
-def _read(record: Path) -> tuple[str, list[bytes]]:
-    """Return the fingerprint and the networks. Raises OSError and ValueError."""
-    fingerprint, *networks = record.read_text("ascii").split()
-    return fingerprint, [*map(bytes.fromhex, networks)]
 
 
 def _fingerprint(key_file: Path, record: Path) -> str:

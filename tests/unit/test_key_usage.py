@@ -11,10 +11,16 @@ from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
 from gossipbook import key_usage
-from gossipbook.key_usage import record_networks, used_networks
+from gossipbook.key_usage import read_usage, record_networks
 from gossipbook.util.birth_time import birth_ns
 
 KEY, RECORD = Path("disk/ann.key"), Path("disk/ann.key.networks")
+
+
+def used_networks(key_file):
+    """Return all networks in which a key has run; None if that is unknown."""
+    usage = read_usage(key_file)
+    return usage.networks if usage is not None and usage.is_complete else None
 
 
 @pytest.fixture(autouse=True)
