@@ -309,7 +309,6 @@ class HeadCheck(FirstLink):
                 self._restart_for_claim()
 
     def on_unavailable(self, link: Link, head: Head) -> None:
-        """Record that a link has answered a request for our entries with the head of its copy."""
         claimed = self._answers[link].lengths.get(head.author, 0)
         other_logs = self._claimed_length(link) - max(claimed, self._fetching.length(head.author))
         self._length_claims.withdraw(link.peer_id, other_logs + head.length)

@@ -5,7 +5,7 @@ both. So unless the peer signs at once, its first entry waits for three steps::
 
     link    A member answers that it holds no more of our entries than we do (``your_head.py``).
     fetch   We fetch whatever any link claims to hold. A claim may be a lie, so we give up once
-            ``CLAIM_TIMEOUT_US`` have passed without an entry.
+            the link denies it, or ``CLAIM_TIMEOUT_US`` have passed without an entry.
     sign    We sign once every link has answered and given a clock sample, or after a grace period.
 
 Until the first entry, news begins these steps anew: a claim, our own entries, or a new address.
@@ -83,6 +83,8 @@ class Answer:
     is_consistent: bool = False
     """Whether it has reported a head that does not contradict our copy."""
     has_reported_duplicate: bool = False
+    is_withdrawn: bool = False
+    """Whether it has admitted that it holds less than it has claimed."""
 
     @property
     def has_reported_head(self) -> bool:
@@ -110,12 +112,13 @@ class FirstLink(Component):
         self._began_empty = not self._replica.logs
         self._answers = PerLink(lambda link: Answer(link.opened_us))  # it answers unasked
         self._duplicate_reports = DuplicateReports(context, peering=gossip.peering)
-        self._claimed_count = 0  # of our entries; a claim outlasts its link
+        self._unlinked_claim = 0  # the most entries that a link has claimed before it closed
         self._claims_end_us: int | None = None
         self._grace_since_us: int | None = None
         self._has_passed = False
         self._asked_since_us = 0  # the start, a pause, or the user's latest address
         self._extension_count = 0
+        gossip.peering.link_lost_callbacks.append(self._keep_claim)
         self._outbox.standstill_callbacks.append(lambda _: self._wait_anew())  # no dial has run
 
     # ---------------------------------------------------------------- the rule
@@ -151,7 +154,10 @@ class FirstLink(Component):
         if self._claims_end_us is None or self._outbox.now_us >= self._claims_end_us:
             return False
         links = self._peering.links.values()
-        return self._length < self._claimed_count or any(map(self._missing_count, links))
+        return self._length < self._unlinked_claim or any(map(self._is_claiming, links))
+
+    def _is_claiming(self, link: Link) -> bool:
+        return self._missing_count(link) > 0 and not self._answers[link].is_withdrawn
 
     def _is_disputed(self) -> bool:
         """Return whether as many members report another process with our key as have answered."""
@@ -277,12 +283,22 @@ class FirstLink(Component):
         answer = self._answers[link]
         answer.lengths = {head.author: head.length for head in (message.head, *message.further)}
         answer.entry_count = message.entry_count
-        if missing_count := self._missing_count(link):
-            self._claimed_count = max(self._claimed_count, self._length + missing_count)
+        if self._missing_count(link):
             if self._claims_end_us is None:
                 self._claims_end_us = self._outbox.now_us + CLAIM_TIMEOUT_US
             if is_first and self._has_open_claim():
                 self._restart()
+
+    def on_unavailable(self, link: Link, head: Head) -> None:
+        """Record that a link has answered a request for our entries with the head of its copy."""
+        if head.length < self._answers[link].lengths.get(head.author, 0):
+            self._answers[link].is_withdrawn = True
+
+    def _keep_claim(self, link: Link) -> None:
+        """A claim outlasts its link, or a stranger could confirm half of our entries."""
+        if self._is_claiming(link):
+            claim = self._length + self._missing_count(link)
+            self._unlinked_claim = max(self._unlinked_claim, claim)
 
     def on_own_entries(self, link: Link | None, entries: Sequence[Entry]) -> None:
         """Record that a peer has sent entries of our own key that we did not hold."""

@@ -73,6 +73,12 @@ def test_claim_counts_for_twenty_seconds_even_if_its_link_closes(does_leave):
     assert 20 <= seconds_until_confirmed(peer) < 22
 
 
+def test_claim_that_its_link_denies_ends_at_once():
+    peer = answered(FIVE_ENTRIES, NOTHING)
+    peer.receive(1, News((), heads=(NOTHING.head,), reply=True))
+    assert seconds_until_confirmed(peer) < 2.5
+
+
 def test_late_claim_begins_the_wait_anew_but_only_once_for_all_keys():
     peer = answered(NOTHING)
     assert seconds_until_confirmed(peer) == 1

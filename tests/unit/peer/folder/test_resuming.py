@@ -277,5 +277,4 @@ async def test_folder_of_a_network_without_witnesses_opens_and_does_not_trust_an
     for path in folder.path.glob("me.db*"):
         path.unlink()
     async with gb.open_folder("ann", listen=False) as ann:
-        with pytest.raises(gb.OwnHeadUnconfirmed):
-            await ann.submit(ORDER)
+        assert not ann.can_submit
