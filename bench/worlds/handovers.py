@@ -24,7 +24,6 @@ from bench.worlds._orders import crossing_order
 from gossipbook.finality.replica.replica import as_sealed
 from gossipbook.log.seal import STATE, SealId, Vote
 from gossipbook.peer.core.machine import GossipProtocol
-from gossipbook.replica.latest_seal import parse_checkpoint
 from gossipbook.replica.stored import Write
 from gossipbook.sim import Cluster
 from gossipbook.storage.sqlite.database import LogFile
@@ -137,7 +136,8 @@ def _order_ratio(old: Cluster, new: Cluster, count: int) -> float:
 def _join(cluster: Cluster) -> Measures:
     """Start a guest at a trusted checkpoint, and let it fetch the earlier handovers."""
     host, guest, began_s = cluster.peers[0], cluster.peers[GUEST], process_time()
-    trusting = partial(GossipProtocol, trusted=parse_checkpoint(host.checkpoint or ""))
+    number, root = (host.checkpoint or "").split(":")
+    trusting = partial(GossipProtocol, trusted=(int(number), bytes.fromhex(root)))
     with patch("gossipbook.sim.cluster.GossipProtocol", trusting):
         cluster.restart(GUEST, store="lost")
     cluster.run_for(JOIN_S)
