@@ -185,7 +185,7 @@ async def test_intact_store_awaits_no_absent_member_even_after_a_chmod(founder):
 
 @pytest.mark.parametrize("is_killed", release_except([False, True], True))
 async def test_start_that_ends_just_after_the_move_makes_no_copy(monkeypatch, is_killed):
-    async def stop(*_):
+    async def stop(*_, **__):
         raise InterruptedError
 
     club = Club()
