@@ -28,10 +28,7 @@ STEPS: list[Step] = [
     ),
 ]
 
-MOVED: dict[str, str] = {
-    "gossip.signing.first_state import Start": "gossip.signing.start import Start",
-    "gossip.signing.head_check import YourHead": "gossip.signing.your_head import YourHead",
-}
+MOVED: dict[str, str] = {}
 """Replacements in the release's tests, for the internal names and test helpers that have moved
 since. They never apply to a program, and must not change what a test expects.
 """
