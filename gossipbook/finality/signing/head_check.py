@@ -351,9 +351,7 @@ class HeadCheck(FirstLink):
         self._paused_until_us = None
         if link is None:
             return
-        lengths = self._answers[link].lengths
-        for log in dict.fromkeys([entry.author for entry in entries]):
-            lengths[log] = max(lengths.get(log, 0), link.reported_length(log))
+        self._raise_claim(link, entries)
         self._length_claims.add(link.peer_id, self._claimed_length(link), has_delivered=True)
         self._restart()
 

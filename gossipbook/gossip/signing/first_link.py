@@ -125,11 +125,17 @@ class FirstLink(Component):
 
     def advance(self) -> None:
         """Take the step that is due, and set a timer for the next one."""
-        if self._has_passed or not self._confirming_links():
+        if self._has_passed:
             return
-        if self.is_unopposed:
+        if not self._confirming_links():
+            # A claim delays nothing yet. If its time ran now, a holder that returns after an outage
+            # would count no more than the stranger that links with it.
+            self._claims_end_us = None
+        elif self.is_unopposed:
             self._run_grace_period()
         else:
+            if self._claims_end_us is None and self._has_open_claim():
+                self._claims_end_us = self._outbox.now_us + CLAIM_TIMEOUT_US
             self._grace_since_us = None
             self._outbox.after("confirm", self._config.confirm_retry_us)
 
@@ -151,7 +157,8 @@ class FirstLink(Component):
         return self._answers[link].is_consistent and not self._missing_count(link)
 
     def _has_open_claim(self) -> bool:
-        if self._claims_end_us is None or self._outbox.now_us >= self._claims_end_us:
+        """All claims share one deadline, so a liar gains no time by further links or keys."""
+        if self._claims_end_us is not None and self._outbox.now_us >= self._claims_end_us:
             return False
         links = self._peering.links.values()
         return self._length < self._unlinked_claim or any(map(self._is_claiming, links))
@@ -279,15 +286,11 @@ class FirstLink(Component):
         return head.length > 0 and head == self._replica.head(head.author)
 
     def _record_claim(self, link: Link, message: YourHead, *, is_first: bool) -> None:
-        """All claims share one deadline, so a liar gains no time by further links or keys."""
         answer = self._answers[link]
         answer.lengths = {head.author: head.length for head in (message.head, *message.further)}
         answer.entry_count = message.entry_count
-        if self._missing_count(link):
-            if self._claims_end_us is None:
-                self._claims_end_us = self._outbox.now_us + CLAIM_TIMEOUT_US
-            if is_first and self._has_open_claim():
-                self._restart()
+        if is_first and self._missing_count(link) and self._has_open_claim():
+            self._restart()
 
     def on_unavailable(self, link: Link, head: Head) -> None:
         """Record that a link has answered a request for our entries with the head of its copy."""
@@ -304,8 +307,17 @@ class FirstLink(Component):
         """Record that a peer has sent entries of our own key that we did not hold."""
         self._redial_wait.on_own_entries()
         self._asked_since_us = self._outbox.now_us  # if their sender leaves, it may return
-        self._claims_end_us = self._outbox.now_us + CLAIM_TIMEOUT_US
+        self._claims_end_us = None
+        if link is not None:
+            self._raise_claim(link, entries)
         self._restart()
+
+    def _raise_claim(self, link: Link, entries: Sequence[Entry]) -> None:
+        """A link that is itself catching up may hold far more by now than it has answered."""
+        answer = self._answers[link]
+        answer.is_withdrawn = False
+        for log in dict.fromkeys([entry.author for entry in entries]):
+            answer.lengths[log] = max(answer.lengths.get(log, 0), link.reported_length(log))
 
     def on_key_in_use(self, link: Link, _: KeyInUse) -> None:
         """Record that a link has another process with our key, and so will not answer."""

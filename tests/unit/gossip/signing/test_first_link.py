@@ -42,11 +42,16 @@ def seconds_until_confirmed(peer, *, at_most=60):
     for tenths in range(10 * at_most):
         if peer.protocol.own.guard.is_confirmed:
             return tenths / 10
-        peer.now_us += 100_000
-        for link in peer.protocol.links if tenths % 5 == 0 else ():
-            peer.receive(link.id, ping())
-        peer.handle(TimerFired())
+        pass_tenth(peer, tenths)
     return None
+
+
+def pass_tenth(peer, tenths):
+    """Let a tenth of a second pass. The links ping twice a second."""
+    peer.now_us += 100_000
+    for link in peer.protocol.links if tenths % 5 == 0 else ():
+        peer.receive(link.id, ping())
+    peer.handle(TimerFired())
 
 
 def deliver_first_entry(peer, link):
@@ -95,6 +100,31 @@ def test_own_entry_gives_an_expired_claim_its_time_again():
     assert seconds_until_confirmed(peer) is not None
     deliver_first_entry(peer, 1)
     assert 20 <= seconds_until_confirmed(peer) < 22
+
+
+def test_time_of_a_claim_runs_only_while_another_link_confirms():
+    peer = answered(FIVE_ENTRIES)
+    assert seconds_until_confirmed(peer, at_most=25) is None
+    add_link(peer, 2, NOTHING)
+    assert 20 <= seconds_until_confirmed(peer) < 22
+
+
+def test_claim_that_was_delivered_does_not_use_up_the_time_of_a_later_one():
+    peer = answered(YourHead(Head(key(1).peer_id, 1, b"x" * 32)), NOTHING)
+    deliver_first_entry(peer, 1)
+    assert seconds_until_confirmed(peer) == 1
+    for tenths in range(250):
+        pass_tenth(peer, tenths)
+    add_link(peer, 3, FIVE_ENTRIES)
+    assert 20 <= seconds_until_confirmed(peer) < 22
+
+
+def test_link_that_fetches_our_entries_after_its_answer_is_awaited_until_it_has_sent_all():
+    peer = answered(NOTHING)
+    peer.receive(1, News((), heads=(FIVE_ENTRIES.head,)))
+    deliver_first_entry(peer, 1)
+    assert seconds_until_confirmed(peer, at_most=10) is None
+    assert "holds 4 missing entries" in str(peer.protocol.submit_obstacle())
 
 
 def test_answer_that_lists_a_log_of_another_key_ends_the_link():
