@@ -114,7 +114,8 @@ def examine(
     may_be_new_disk = (
         has_others and start.has_store_file and not written_count(key, stored, replica)
     )
-    is_in_doubt = store in (StoreState.COPIED, StoreState.LOST) or may_be_new_disk
+    # A stopped recovery is no reason by itself: a caller that now omits ``rejoin`` has given it up.
+    is_in_doubt = is_lost or _is_damaged(key, stored, replica) or may_be_new_disk
     may_have_peers = has_addresses or start.rejoin or is_in_doubt
     return Findings(
         start=start,
@@ -134,9 +135,15 @@ def _state_of_store(start: Start, key: PeerId, stored: StoredState, replica: Rep
     is_unused = stored.votes_from == NEVER and not addresses_in(stored.peers)
     if has_run and (is_incomplete or (is_unused and not written_count(key, stored, replica))):
         return StoreState.LOST
-    if is_incomplete or (stored.damage and replica.length_of(key) < stored.own_length):
+    if is_incomplete or _is_damaged(key, stored, replica):
         return StoreState.COPIED
     return StoreState.INTACT if stored.peers or replica.logs else StoreState.NEW
+
+
+def _is_damaged(key: PeerId, stored: StoredState, replica: Replica) -> bool:
+    """Return whether `gossipbook backup` has made the store, or corruption has cost our entries."""
+    is_short = replica.length_of(key) < stored.own_length
+    return stored.own_suspect or (is_short and bool(stored.damage))
 
 
 def written_count(key: PeerId, stored: StoredState, replica: Replica) -> int:

@@ -160,6 +160,13 @@ async def test_start_without_rejoin_clears_the_mark_only_by_signing(signs, witne
 
 
 @virtual_time
+async def test_start_without_rejoin_gives_up_a_recovery_that_has_met_nobody():
+    shop, store = Shop(), gb.MemoryStore()
+    assert not await run_for(20, shop.open(ANN, store=store, rejoin=True))
+    assert await run_for(1, shop.open(ANN, store=store))
+
+
+@virtual_time
 async def test_repair_keeps_the_mark(tmp_path):
     shop, store = Shop(), tmp_path / "ann.db"
     async with shop.open(VISITOR) as visitor:
