@@ -78,10 +78,8 @@ def _market(seed: int, *, signed: int, resting: int) -> Cluster:
 
 def _signed_past(cluster: Cluster, *, pairs: int) -> Write:
     """Return the store of an empty market whose handovers have all been pruned."""
-    checkpoint, network_id = (
-        as_sealed(cluster.peers[0].replica).checkpoints[-1],
-        cluster.genesis.network_id,
-    )
+    checkpoint = as_sealed(cluster.peers[0].replica).checkpoints[-1]
+    network_id = cluster.genesis.network_id
     everybody = checkpoint.witnesses
     fewer = tuple(key for key in everybody if key != cluster.peers[WITNESSES - 1].peer_id)
     chain = []

@@ -2,9 +2,7 @@
 
 import logging
 from collections.abc import Callable
-from contextlib import (
-    AbstractAsyncContextManager,
-)
+from contextlib import AbstractAsyncContextManager
 from inspect import isawaitable
 from types import TracebackType
 from typing import Any

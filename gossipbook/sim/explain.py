@@ -74,8 +74,7 @@ def _frontier_differences(peers: Sequence[SimulatedPeer]) -> list[str]:
 def _name_of(log: LogId) -> str:
     if is_first_log(log):
         return f"author {short(log)}"
-    first_number = first_number_of(log)
-    return f"author {short(log)}, log from seq {first_number}"
+    return f"author {short(log)}, log from seq {first_number_of(log)}"
 
 
 def _describe(head: Head | None) -> str:

@@ -28,7 +28,7 @@ class WitnessPolicy(Policy):
         super().__init__(context)
         self._own_id = context.own_id
         self._replica = as_sealed(context.replica)
-        self._sole_witness = SoleWitness(context.own_id, as_sealed(context.replica))
+        self._sole_witness = SoleWitness(context.own_id, self._replica)
         self._is_volunteer = is_volunteer
         self.access: WitnessAccess = WitnessAccess(context)
 

@@ -4,14 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from math import inf
 
-from gossipbook.book.commands import (
-    SIDES,
-    Command,
-    LimitOrder,
-    MarketOrder,
-    OrderId,
-    ReplaceOrder,
-)
+from gossipbook.book.commands import SIDES, Command, LimitOrder, MarketOrder, OrderId, ReplaceOrder
 from gossipbook.book.level import Key
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import Side

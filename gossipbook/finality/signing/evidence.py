@@ -123,8 +123,7 @@ def with_implied_rejoin(
     if start.alone or start.is_folder or not has_had_store(start, key, replica):
         return start
     rejoining = replace(start, rejoin=True)
-    lacks_votes = RecoveryMark.decode(stored.votes_from) is not None
-    was_lost = is_marked_lost(stored.votes_from) or lacks_votes
+    was_lost = RecoveryMark.decode(stored.votes_from) is not None
     if was_lost or stored.damage or is_store_lost(rejoining, key, stored, replica):
         return rejoining
     return start

@@ -9,13 +9,17 @@ both. So unless the peer signs at once, its first entry waits for three steps::
     sign    We sign once every link has answered and given a clock sample, or after a grace period.
 
 Until the first entry, news begins these steps anew: a claim, our own entries, or a new address.
-An answer does not count while as many members report another process with our key. After a lost
-store, ``redial_wait.py`` waits too.
+After a lost store, ``redial_wait.py`` waits too.
+
+A member that is linked to another process with our key reports that instead of answering. We wait
+while as many members report it as have answered. The other process goes on signing.
 
 If there is no link for ``UNLINKED_US``, an intact store signs without one, as in a partition. Any
-other store gets an error instead, because an empty one more probably has a mistyped address.
+other store waits on, because an empty one more probably has a mistyped address. Its submissions
+fail after ``GossipConfig.confirm_timeout_us``, as in any wait whose end is not in sight.
 
 A wrong answer forks nothing (``pens.py``): the program merely acts without some earlier orders.
+With witnesses it could, so a subclass overrides many steps. That is why some here are so small.
 """
 
 from collections.abc import Sequence

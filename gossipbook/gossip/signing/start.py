@@ -22,11 +22,15 @@ class StoreState(Enum):
     NEW = auto()
     """It holds nothing, and nothing shows that the key has run."""
     INTACT = auto()
-    """Nothing shows that it lacks anything."""
+    """Nothing shows that it lacks anything. An old copy of its file looks like that too."""
     COPIED = auto()
-    """It may lack entries of its key, as a backup or a repaired file does."""
+    """It shows that it may lack entries of its key: it is a backup, has lost some to corruption,
+    or has not finished recovering.
+    """
     LOST = auto()
-    """The key has run, and the store is empty, is a backup, or has not finished recovering."""
+    """It is empty, a backup or still recovering, and ``rejoin`` or the key's path states that the
+    key has run. Only such a store gets the longer waits (``redial_wait.py``).
+    """
 
 
 class KeyUse(Enum):
@@ -42,7 +46,9 @@ class KeyUse(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Start:
-    """What is known before the store is read. Raises UsageError if the options conflict."""
+    """What is known before the store is read. The first three are options of ``open_peer``.
+    Raises UsageError if they conflict.
+    """
 
     alone: bool | None = None
     rejoin: bool = False
@@ -131,7 +137,8 @@ def examine(
 def _state_of_store(start: Start, key: PeerId, stored: StoredState, replica: Replica) -> StoreState:
     has_run = start.rejoin or (start.has_old_key_path and not start.alone)
     is_incomplete = stored.own_suspect or is_marked_lost(stored.votes_from)
-    # A first start leaves a record, so that a key that has only read is not taken for a lost one.
+    # Even without votes, a new key's first start sets ``votes_from`` (``peer/keys.py``). So a key
+    # that has only read is not taken for a lost one.
     is_unused = stored.votes_from == NEVER and not addresses_in(stored.peers)
     if has_run and (is_incomplete or (is_unused and not written_count(key, stored, replica))):
         return StoreState.LOST

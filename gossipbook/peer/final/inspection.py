@@ -67,9 +67,9 @@ def second_history(peer: PeerView) -> str | None:
     """
     if (finality := peer.running.finality) is None:
         return None
-    return (
-        OTHER_COPY if finality.signing.guard.has_copy_sealed else finality.consensus.splits.advice
-    )
+    if finality.signing.guard.has_copy_sealed:
+        return OTHER_COPY
+    return finality.consensus.splits.advice
 
 
 def recovery_wait(peer: PeerView) -> str | None:

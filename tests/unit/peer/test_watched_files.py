@@ -284,7 +284,8 @@ async def test_store_of_an_older_release_is_protected_from_its_first_start(faili
     if failing is not None:
         fail_once(failing, monkeypatch)
     async with club.ann():
-        await trio.sleep(5)
+        if failing is not None:
+            await trio.sleep(5)  # for the retry
     time.sleep(FILE_TICK_S)
     shutil.copy(DISK / "ann.db", "copy.db")
     async with club.ann(store="copy.db") as ann:

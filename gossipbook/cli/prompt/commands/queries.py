@@ -23,9 +23,7 @@ from gossipbook.cli.prompt.arguments import (
     order_argument,
 )
 from gossipbook.cli.prompt.ledger_page import answer_ledger
-from gossipbook.cli.prompt.members import (
-    require_not_retired,
-)
+from gossipbook.cli.prompt.members import require_not_retired
 from gossipbook.cli.prompt.needs_witnesses import REFUSED_FILTERS
 from gossipbook.cli.prompt.positions import (
     answer_fills,
