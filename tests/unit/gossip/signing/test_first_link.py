@@ -84,6 +84,13 @@ def test_claim_that_its_link_denies_ends_at_once():
     assert seconds_until_confirmed(peer) < 2.5
 
 
+def test_denied_claim_counts_again_once_its_link_delivers():
+    peer = answered(FIVE_ENTRIES, NOTHING)
+    peer.receive(1, News((), heads=(NOTHING.head,), reply=True))
+    deliver_first_entry(peer, 1)
+    assert 20 <= seconds_until_confirmed(peer) < 22
+
+
 def test_late_claim_begins_the_wait_anew_but_only_once_for_all_keys():
     peer = answered(NOTHING)
     assert seconds_until_confirmed(peer) == 1
