@@ -290,8 +290,11 @@ class FirstLink(Component):
         return head.length > 0 and head == self._replica.head(head.author)
 
     def _record_claim(self, link: Link, message: YourHead, *, is_first: bool) -> None:
+        """A later answer cannot shorten our first log. Further logs are replaced, to stay few."""
         answer = self._answers[link]
-        answer.lengths = {head.author: head.length for head in (message.head, *message.further)}
+        first_length = max(message.head.length, answer.lengths.get(self._own_id, 0))
+        further = {head.author: head.length for head in message.further}
+        answer.lengths = {self._own_id: first_length, **further}
         answer.entry_count = message.entry_count
         if is_first and self._missing_count(link) and self._has_open_claim():
             self._restart()
