@@ -230,8 +230,8 @@ def claim(number, name="eve", version=0, network_id=GENESIS.network_id):
     return NameClaim.sign(key(number), name, version=version, network_id=network_id)
 
 
-def linked(count=1):
-    peer = Peer()
+def linked(count=1, **options):
+    peer = Peer(**options)
     for link in range(1, count + 1):
         peer.link(link, 100 + link, b"%d" % link, dialled=False)
     return peer
@@ -385,9 +385,8 @@ def test_summary_is_repeated_in_case_it_was_lost():
     assert len(summaries) == 2
 
 
-def test_closed_group_requests_no_names(monkeypatch):
+def test_closed_group_requests_no_names():
     club = gb.Genesis("club", [gb.Market("TEA")], members=[key(1).peer_id, key(101).peer_id])
-    monkeypatch.setattr("support.protocol_driver.GENESIS", club)
-    peer = linked()
+    peer = linked(genesis=club)
     offer(peer, claim(101, network_id=club.network_id))
     assert (held(peer), peer.protocol.is_linked) == ([], True)
