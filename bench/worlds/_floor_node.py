@@ -186,7 +186,7 @@ class Node:
         for _, author, seq, orders in sorted(entries):
             peer_id = self._peer_ids[author]
             for index, order in enumerate(orders):
-                self.engine.apply((peer_id, seq, index), Placement(*order))
+                self.engine.apply((peer_id, seq, index), Placement(*order))  # type: ignore[arg-type]
         del self._votes[self._number, ACCEPT], self._votes[self._number, FINAL]
         self._sealed, self._number, self._next_vote = cut, self._number + 1, ACCEPT
 

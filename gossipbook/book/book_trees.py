@@ -1,10 +1,12 @@
 """Keeps a book's Merkle trees up to date, by following the undo journal of its engine."""
 
 from gossipbook.book.digest import BookHasher, MarketDigest, market_digest
+from gossipbook.book.labels import Labels
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Dump, OrderBook
 from gossipbook.book.outcomes import Totals
 from gossipbook.book.scrubber import Scrubber
+from gossipbook.genesis import Market
 from gossipbook.util.merkle import MerkleTree
 
 
@@ -14,7 +16,7 @@ class BookTrees:
     def __init__(self, book: OrderBook, journal: list[RestingOrder]) -> None:
         self._book = book
         self._journal = journal
-        self._hasher = BookHasher()
+        self._hasher = BookHasher(is_family=book.is_family)
         # The trees reflect the journal up to here; -1 until the initial orders are hashed.
         self._digested = -1 if any(half.ranks for half in book.halves) else 0
         self._digested_ticket = 0
@@ -79,11 +81,11 @@ class BookTrees:
 
 
 def digest_of_dump(
-    symbol: str, dump: Dump, totals: Totals, results: bytes, accounts: bytes
+    market: Market, dump: Dump, labels: Labels, totals: Totals, results: bytes, accounts: bytes
 ) -> MarketDigest:
     """Compute a market's Merkle digest from `dump`, an earlier copy of its resting orders."""
-    book, hasher = OrderBook(), BookHasher()
-    book.load(dump)
+    book, hasher = OrderBook(is_family=market.family), BookHasher(is_family=market.family)
+    book.load(dump, labels=labels)
     bids, asks = book.halves
     hasher.refresh(book, (set(bids.ranks), set(asks.ranks)), (), {})
-    return market_digest(symbol, *hasher.snapshots(), totals, results, accounts)
+    return market_digest(market.symbol, *hasher.snapshots(), totals, results, accounts)

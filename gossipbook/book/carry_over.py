@@ -16,16 +16,20 @@ from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, final
 
 from gossipbook.book.holdings import Holdings
+from gossipbook.book.labels import NO_LABELS, Labels
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import Half, OrderBook
 from gossipbook.book.order_types import RESTING_TYPES
 from gossipbook.book.outcomes import NO_TOTALS, Totals
 from gossipbook.book.payload import BUY, SELL, Placement
+from gossipbook.book.ranks import SPAN
+from gossipbook.book.slot_totals import NO_SLOTS, SlotTotals
 from gossipbook.book.snapshot import (
     EMPTY_SNAPSHOT,
     LOW_BITS,
     ORDER_RECORD,
     decode_market,
+    encode_labels,
     encode_sides,
     unpack_order,
 )
@@ -99,6 +103,8 @@ class CarryOver(NamedTuple):
     expiries: list[tuple[int, Key]]
     orders: InitialOrders
     holdings: Holdings = EMPTY_SNAPSHOT.holdings
+    labels: Labels = NO_LABELS
+    slots: SlotTotals = NO_SLOTS
 
     @staticmethod
     def of(
@@ -120,19 +126,24 @@ class CarryOver(NamedTuple):
         return CarryOver(totals, next_ticket, book, states, expiries, orders)
 
     @staticmethod
-    def decode(data: bytes) -> CarryOver:
+    def decode(data: bytes, *, is_family: bool = False) -> CarryOver:
         """Build the initial state from a market's section of a checkpoint. Raises EncodingError."""
-        book = OrderBook()
+        book = OrderBook(is_family=is_family)
         if not data:
             return CarryOver.of(book, NO_TOTALS, 0)
         market = decode_market(data)
-        book.load(market.dump, market.times)
+        book.load(market.dump, market.times, market.labels)
         carry_over = CarryOver.of(book, market.totals, market.next_ticket)
-        return carry_over._replace(holdings=market.holdings)
+        return carry_over._replace(
+            holdings=market.holdings, labels=market.labels, slots=market.slots
+        )
 
     def encode(self) -> bytes:
         """Return the market's section of a checkpoint."""
-        return encode_sides(self.totals, self.next_ticket, *self.orders.sides, self.holdings)
+        labels = encode_labels(self.orders.keys, self.labels)
+        return encode_sides(
+            self.totals, self.next_ticket, *self.orders.sides, self.holdings, labels, self.slots
+        )
 
 
 @final
@@ -203,7 +214,7 @@ def _encode_levels(
 ) -> None:
     """Verify and encode the price levels at ``ranks``, and append the result to ``output``.
 
-    ``ranks`` are prices, negated for asks, in ascending order. This loop is most of a checkpoint's
+    ``ranks`` are in ascending order. This loop is most of a checkpoint's
     cost, so it visits each order once and calls only builtins.
     """
     side, sign, levels = half.side, half.sign, half.levels
@@ -213,7 +224,8 @@ def _encode_levels(
     for rank in reversed(ranks):
         level = levels[rank]
         price, order, previous, count, volume = level.price, level.head, None, 0, 0
-        assert level.side == side and level.rank == rank == price * sign, "corrupt book: level rank"
+        is_at_price = (rank - price * sign) % SPAN == 0
+        assert level.side == side and level.rank == rank and is_at_price, "corrupt book: level rank"
         assert better_rank is None or rank < better_rank, "corrupt book: ranks are not sorted"
         better_rank = rank
         if level in ahead:

@@ -14,8 +14,9 @@ omitted if it follows the same kept commands in both histories, whichever comman
 Whatever is omitted thus keeps its place among all kept commands, so `rollbacks.py` finds the same
 reasons as in the whole histories. If no trade needs a reason, an expiry's place does not matter.
 
-An event depends only on its command's row of the history, and on the expiries of its orders. A new
-field that depends on earlier commands needs a rule here, like that for redated orders.
+An event depends only on its command's row of the history, and on the expiries and labels of its
+orders. An order whose expiry or label may differ counts as *redated*, and no row that mentions it
+is omitted. A new field that depends on earlier commands needs such a rule too.
 """
 
 from collections.abc import Collection, Iterator
@@ -50,7 +51,7 @@ class Branch(NamedTuple):
 
 def difference(old: Branch, new: Branch, redated: set[Key] | None = None) -> Difference:
     """Compare two branches that start from the same book, or that continue an earlier comparison.
-    `redated` is passed from one to the next, and collects the orders whose expiry may differ.
+    `redated` is passed from one to the next, and collects the redated orders.
     """
     kept = set(old.history.command_keys[old.start : old.end])
     kept.intersection_update(new.history.command_keys[new.start : new.end])

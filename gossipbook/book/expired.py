@@ -20,6 +20,7 @@ from typing import TypeAlias, final
 from gossipbook.book.holdings import cost
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import OrderBook
+from gossipbook.book.ranks import base_of, slice_around, suffix_at
 from gossipbook.identity import PeerId
 
 Expiry: TypeAlias = tuple[int, Key]
@@ -110,17 +111,32 @@ class ExpiredOrders:
 
     # -- the book without the expired orders --------------------------------------------------
 
-    def depth(self, side: int, levels: int, now_ms: int) -> list[tuple[int, int, int]]:
-        """Return (price, lots, orders) of a side's best levels at `now_ms`, best first."""
+    def depth(
+        self, side: int, levels: int, now_ms: int, suffix: bytes = b""
+    ) -> list[tuple[int, int, int]]:
+        """Return (price, lots, orders) of a side's best levels at `now_ms`, best first. A `suffix`
+        selects one market of a family.
+        """
         self._hide(self.count(now_ms))
         half = self._book.halves[side]
         found = []
-        ranks = _descending_without(half.ranks, self._empty_ranks[side])
-        for _, rank in zip(range(levels), ranks, strict=False):
+        ranks, empty = half.ranks, self._empty_ranks[side]
+        if suffix:
+            ranks, empty = [part[slice_around(base_of(suffix), part)] for part in (ranks, empty)]
+        for _, rank in zip(range(levels), _descending_without(ranks, empty), strict=False):
             level = half.levels[rank]
             orders, lots = self._hidden.get(level, (0, 0))
             found.append((level.price, level.volume - lots, level.count - orders))
         return found
+
+    def suffixes(self, now_ms: int) -> set[bytes]:
+        """Return the markets of a family in which an order is open at `now_ms`."""
+        self._hide(self.count(now_ms))
+        return {
+            suffix_at(rank)
+            for half, empty in zip(self._book.halves, self._empty_ranks, strict=True)
+            for rank in _descending_without(half.ranks, empty)
+        }
 
     def _hide(self, count: int) -> None:
         """Hide exactly the first `count` expired orders. The count falls if a clock steps back."""

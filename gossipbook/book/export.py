@@ -1,20 +1,22 @@
 """Takes old commands out of an engine, in parts that can be read without it, and without its book.
 
-An event depends only on its command's row of the history, and on the expiries of its orders. So the
-`Results` of any run of commands include those expiries, and `RestoredCommands` reads them alone.
+An event depends only on its command's row of the history, and on the expiries and labels of its
+orders. So the `Results` of any run of commands include those, and `RestoredCommands` reads them
+alone.
 An order's status depends on commands that may lie far apart, so it is kept as a `ClosedOrder`.
 """
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, compress, count, repeat
-from operator import ne, sub
+from operator import attrgetter, ne, sub
 from typing import Any, NamedTuple, TypeAlias, final
 
 from gossipbook.book.carry_over import NO_ORDERS
-from gossipbook.book.commands import SIDES, CommandId
+from gossipbook.book.commands import SIDES
 from gossipbook.book.engine_state import EngineState
 from gossipbook.book.events import OrderState, OrderStatus
+from gossipbook.book.labels import id_of, ref_in, suffix_in
 from gossipbook.book.level import Key
 from gossipbook.book.outcomes import (
     CANCELLATION_REASONS,
@@ -29,9 +31,9 @@ from gossipbook.genesis import Market, time_at
 from gossipbook.genesis.amounts import multiples_of
 from gossipbook.identity import PeerId
 
-ClosedOrder: TypeAlias = tuple[int, int, int, int, int, int, int]
-"""(signing time in ms, expiry in ms, end, side, price, filled lots, unfilled lots). The end is
-`FILLED`, the kind of a cancellation's record, or the outcome of a rejection.
+ClosedOrder: TypeAlias = tuple[int, int, int, int, int, int, int, bytes]
+"""(signing time in ms, expiry in ms, end, side, price, filled lots, unfilled lots, label). The end
+is `FILLED`, the kind of a cancellation's record, or the outcome of a rejection.
 """
 
 FILLED, CANCELLED, RESTING, REJECTED = range(4)
@@ -41,6 +43,7 @@ _RESTS = object()
 
 _is_trade = (0).__lt__  # of a record's code
 _is_change = (0).__gt__
+_label_of = attrgetter("label")
 
 
 class Commands(NamedTuple):
@@ -62,6 +65,8 @@ class Results(NamedTuple):
     lots: Sequence[int]
     expiries: Sequence[int]
     """The expiry that each record's order had before the run. Empty if all are 0."""
+    labels: Sequence[bytes]
+    """The label of each record's order, unless the run has placed it. Empty if none has one."""
 
 
 @final
@@ -111,6 +116,7 @@ class Export:
             codes=history.codes[first:stop],
             lots=history.lots[first:stop],
             expiries=expiries if any(expiries) else [],
+            labels=self._earlier_labels(keys, commands.keys),
         )
         self._positions.update(zip(commands.keys, count(start)))
         self._changes.update(compress(zip(keys, count(first)), map(_is_change, results.codes)))
@@ -119,6 +125,13 @@ class Export:
         are_orders = map(isinstance, commands.instructions, repeat(Placement))
         self.placed_keys += compress(commands.keys, are_orders)
         return commands, results
+
+    def _earlier_labels(self, keys: Sequence[Key], command_keys: Sequence[Key]) -> list[bytes]:
+        if not (table := self._history.labels):
+            return []
+        placed = set(command_keys)
+        labels = [b"" if key in placed else table.get(key, b"") for key in keys]
+        return labels if any(labels) else []
 
     def _expiry_of(self, key: Key) -> int:
         return self._expiries.get(key) or self._engine._initial_orders.expires_ms(key)
@@ -143,11 +156,12 @@ class Export:
                 placement, _, signed_ms = initial[position := initial.positions[key]]
             else:
                 placement, signed_ms = instructions[position], history.times[position]
-            _, side, price, quantity, _, expires_ms, _ = placement
+            _, side, price, quantity, _, expires_ms, _, _ = placement
+            label = history.labels.get(key, b"")
             if (state := states.get(key)) is None:
                 outcome = history.outcomes[position]
                 assert outcome >= FIRST_REJECTION, f"{key} is missing from the state table"
-                orders.append((signed_ms, expires_ms, outcome, side, price, 0, quantity))
+                orders.append((signed_ms, expires_ms, outcome, side, price, 0, quantity, label))
                 continue
             end, unfilled = FILLED, 0
             if (record := changes.get(key)) is not None:
@@ -156,7 +170,7 @@ class Export:
                     end, unfilled = kind, history.lots[record]
             if history.is_timed:
                 expires_ms = self._expiry_of(key)
-            orders.append((signed_ms, expires_ms, end, side, price, state >> 1, unfilled))
+            orders.append((signed_ms, expires_ms, end, side, price, state >> 1, unfilled, label))
         return orders
 
 
@@ -169,9 +183,15 @@ def traders_in(commands: Commands, results: Results) -> set[PeerId]:
     return {author for author, _, _ in (*takers, *compress(results.keys, are_trades))}
 
 
+def suffixes_in(commands: Commands, results: Results) -> set[bytes]:
+    """Return the markets of a family in which a run has events."""
+    labels = {command.label for command in commands.instructions}.union(results.labels)
+    return {*map(suffix_in, labels)}
+
+
 def status_of_closed(market: Market, key: Key, order: ClosedOrder) -> OrderStatus:
     """Return the status of a closed order, as its engine gave it while nothing was final."""
-    signed_ms, expires_ms, end, side, price, filled, unfilled = order
+    signed_ms, expires_ms, end, side, price, filled, unfilled, label = order
     state: OrderState
     reason: str | None
     if end == FILLED:
@@ -182,7 +202,7 @@ def status_of_closed(market: Market, key: Key, order: ClosedOrder) -> OrderStatu
         state, reason = "rejected", REJECTION_REASONS[end - FIRST_REJECTION]
     size = multiples_of(market.lot_size)
     return OrderStatus(
-        CommandId(market.symbol, *key),
+        id_of(market, key, label),
         state,
         SIDES[side],
         multiples_of(market.tick_size)(price) if price else None,
@@ -193,6 +213,7 @@ def status_of_closed(market: Market, key: Key, order: ClosedOrder) -> OrderStatu
         time_at(signed_ms),
         expiry(expires_ms),
         False,
+        ref_in(label),
     )
 
 
@@ -223,6 +244,11 @@ class RestoredCommands(Reports):
             history.keys += results.keys
             history.codes += results.codes
             history.lots += results.lots
+            for column, labels in (
+                (keys, [*map(_label_of, instructions)]),
+                (results.keys, results.labels),
+            ):
+                history.labels.update(compress(zip(column, labels, strict=False), labels))
             if is_timed:
                 earlier = results.expiries or [0] * len(results.keys)
                 for key, expires_ms in zip(results.keys, earlier, strict=True):

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple, final
 
+from gossipbook.book.labels import suffix_in
 from gossipbook.book.level import Key, RestingOrder, book_sort_key
 from gossipbook.book.outcomes import History
 
@@ -39,6 +40,14 @@ class FinalOrders:
     def open_keys(self) -> list[Key]:
         """Return the keys of the open orders, best prices first."""
         return sorted(self._open, key=self._resting.__getitem__)
+
+    def lots_in(self, suffix: bytes) -> list[int]:
+        """Return `lots` for one market of a family."""
+        lots = [0, 0]
+        for key, order in self._open.items():
+            if suffix_in(self._history.labels[key]) == suffix:
+                lots[order.side] += order.lots
+        return lots
 
     def side_of(self, key: Key) -> int | None:
         """Return the side of an open order; None for any other key."""

@@ -50,7 +50,7 @@ class RestingOrder:
 class Level:
     """The FIFO queue at one price: `count` orders with `volume` lots remaining in total.
 
-    `rank` is the price, negated for asks, so that a greater rank is a better price on both sides.
+    A greater `rank` is a better price, on both sides (`ranks.py`).
     """
 
     side: int

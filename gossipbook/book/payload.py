@@ -11,7 +11,7 @@ cancel of another author's order cannot be expressed.
 
 Prices are in ticks and quantities in lots. A market is a revision number, and an expiry is in
 milliseconds since 1970. An integer between commands sets the client id (idempotency key) of the
-commands that follow; 0 clears it.
+commands that follow; 0 clears it. Labels travel beside the payload (`annotated.py`).
 """
 
 import re
@@ -31,6 +31,7 @@ from gossipbook.book.commands import (
     MarketOrder,
     ReplaceOrder,
 )
+from gossipbook.book.labels import label_for, ref_in, suffix_in
 from gossipbook.book.order_types import IOC, NUMBERS, ORDER_TYPES, RESTING_TYPES
 from gossipbook.errors import EncodingError, InvalidCommand
 from gossipbook.genesis import Genesis, Market, ms_at, time_at
@@ -55,7 +56,8 @@ class Placement(NamedTuple):
 
     `expires_ms` is the expiry in milliseconds since 1970, or 0 for none. A negative value is a
     duration, which `dated` converts to a time when the command is signed. `call_id` is not encoded,
-    but derived from the client id (`repeats.py`); 0 without one.
+    but derived from the client id (`repeats.py`); 0 without one. `label` has the order's market
+    within its family, and its reference (`labels.py`).
     """
 
     market: int
@@ -65,6 +67,7 @@ class Placement(NamedTuple):
     order_type: int
     expires_ms: int = 0
     call_id: int = 0
+    label: bytes = b""
 
 
 class Cancellation(NamedTuple):
@@ -73,6 +76,7 @@ class Cancellation(NamedTuple):
     market: int
     target_seq: int
     target_index: int
+    label: bytes = b""
 
 
 class Replacement(NamedTuple):
@@ -88,6 +92,7 @@ class Replacement(NamedTuple):
     reduce_by: int
     expires_ms: int = 0
     call_id: int = 0
+    label: bytes = b""
 
 
 class OversizedPlacement(Placement):
@@ -129,8 +134,8 @@ def with_expiry_capped(command: Placement | Replacement, closes_ms: int) -> Plac
         is_longer = command.order_type in RESTING_TYPES and not 0 < command.expires_ms <= closes_ms
     if not is_longer:
         return command
-    # Both kinds end in the same two fields; `_replace` would take longer than matching the order.
-    return _new_tuple(type(command), (*command[:-2], closes_ms, command.call_id))
+    # Both kinds end in the same three fields; `_replace` would take longer than matching the order.
+    return _new_tuple(type(command), (*command[:-3], closes_ms, command.call_id, command.label))
 
 
 def in_finer_units(instruction: Instruction, market: int, ticks: int, lots: int) -> Instruction:
@@ -169,7 +174,7 @@ def in_units(instruction: Instruction, market: int, ticks: int, lots: int) -> In
 def encode_payload(
     instructions: Sequence[Instruction], client_ids: Sequence[int] | None = None
 ) -> bytes:
-    """Encode commands as an entry's payload. `client_ids` has one client id for each command, or 0
+    """Encode commands without their labels. `client_ids` has one client id for each command, or 0
     where a command has none.
     """
     assert 1 <= len(instructions) <= MAX_COMMANDS, (
@@ -216,7 +221,7 @@ def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...
     commands = tuple(
         [
             # A limit order without an expiry; this is 0.2 us faster than the constructor.
-            _new_tuple(Placement, (*item[1:], 0, 0))
+            _new_tuple(Placement, (*item[1:], 0, 0, b""))
             if len(item) == 6
             else _KINDS[item[0]](*item[1:])
             for item in items
@@ -260,11 +265,11 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
     """Convert a command to ticks and lots, as `author` would sign it.
 
     Raises `UnknownMarket`. Raises `InvalidCommand` if an amount is not a multiple of the tick or
-    lot size or exceeds 2^63 - 1 units, if the target is another author's order, or for an expiry
-    in a patient market.
+    lot size or exceeds 2^63 - 1 units, if the target is another author's order, for an expiry in a
+    patient market, or for the symbol of a whole family.
     """
     if isinstance(command, LimitOrder):
-        index = genesis.revision_of(command.market)
+        index, suffix = genesis._revision_for_order(command.market)
         market = genesis.revisions[index]
         return Placement(
             index,
@@ -273,16 +278,18 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
             market.quantity_to_lots(command.quantity),
             NUMBERS[command.time_in_force, command.post_only],
             _expires_ms(command.expires, market),
+            label=label_for(suffix, command.ref),
         )
     if isinstance(command, MarketOrder):
-        index = genesis.revision_of(command.market)
+        index, suffix = genesis._revision_for_order(command.market)
         lots = genesis.revisions[index].quantity_to_lots(command.quantity)
-        return Placement(index, SIDES.index(command.side), 0, lots, IOC)
+        label = label_for(suffix, command.ref)
+        return Placement(index, SIDES.index(command.side), 0, lots, IOC, label=label)
     if isinstance(command, CancelOrder):
-        index = _target_market(command.order_id, genesis, author)
-        return Cancellation(index, command.order_id.seq, command.order_id.index)
+        index, suffix = _target_market(command.order_id, genesis, author)
+        return Cancellation(index, command.order_id.seq, command.order_id.index, suffix)
     if isinstance(command, ReplaceOrder):
-        index = _target_market(command.order_id, genesis, author)
+        index, suffix = _target_market(command.order_id, genesis, author)
         market = genesis.revisions[index]
         return Replacement(
             index,
@@ -292,6 +299,7 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
             0 if command.quantity is None else market.quantity_to_lots(command.quantity),
             0 if command.reduce_by is None else market.quantity_to_lots(command.reduce_by),
             _expires_ms(command.expires, market),
+            label=suffix,
         )
     raise InvalidCommand(
         f"{command!r} is not a command; "
@@ -301,20 +309,22 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
 
 def user_command(instruction: Instruction, market: Market, author: PeerId) -> Command:
     """Convert an instruction that `author` signed back to a command in user units."""
+    symbol = market._symbol_with(suffix_in(instruction.label))
     if isinstance(instruction, Placement):
-        side = SIDES[instruction.side]
+        side, ref = SIDES[instruction.side], ref_in(instruction.label)
         quantity = market.lots_to_quantity(instruction.quantity)
         if instruction.price == 0:
-            return MarketOrder(market.symbol, side, quantity=quantity)
+            return MarketOrder(symbol, side, quantity=quantity, ref=ref)
         return LimitOrder(
-            market.symbol,
+            symbol,
             side,
             price=market.ticks_to_price(instruction.price),
             quantity=quantity,
             expires=expiry(instruction.expires_ms),
+            ref=ref,
             **ORDER_TYPES[instruction.order_type].arguments,
         )
-    order_id = CommandId(market.symbol, author, instruction.target_seq, instruction.target_index)
+    order_id = CommandId(symbol, author, instruction.target_seq, instruction.target_index)
     if isinstance(instruction, Cancellation):
         return CancelOrder(order_id)
     price, quantity_lots, reduce_by = instruction.price, instruction.quantity, instruction.reduce_by
@@ -343,25 +353,25 @@ def _expires_ms(expires: Expiry | None, market: Market) -> int:
     return -(expires // _MS) if isinstance(expires, timedelta) else ms_at(expires)
 
 
-def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> int:
-    index = genesis.revision_of(order_id.market)
+def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> tuple[int, bytes]:
+    index, suffix = genesis._revision_for_order(order_id.market)
     if order_id.author != author:
         raise InvalidCommand(
             f"order {order_id} belongs to {short(order_id.author)}, not to {short(author)}; "
             "only the author of an order may cancel or replace it"
         )
-    return index
+    return index, suffix
 
 
 def _to_array(instruction: Instruction) -> list[Encodable]:
     if isinstance(instruction, Cancellation):
-        return [_CANCEL, *instruction]
+        return [_CANCEL, *instruction[:-1]]
     if isinstance(instruction, Replacement):
-        array: list[Encodable] = [_REPLACE, *instruction[:-1]]
+        array: list[Encodable] = [_REPLACE, *instruction[:-2]]
     elif instruction.price == 0:
         return [_MARKET_ORDER, instruction.market, instruction.side, instruction.quantity]
     else:
-        array = [_LIMIT_ORDER, *instruction[:-1]]
+        array = [_LIMIT_ORDER, *instruction[:-2]]
     if not instruction.expires_ms:
         array.pop()  # the expiry is optional
     return array

@@ -79,7 +79,7 @@ def _marked(
                 expiries = _STATED + digests[position] if digests[position] else _NONE
             fingerprint = (call_hash + position) & HASH_MASK
             call_id = expiries << EXPIRIES_SHIFT | client_id << HASH_BITS | fingerprint
-            marked[position] = tuple.__new__(type(command), (*command[:-1], call_id))
+            marked[position] = tuple.__new__(type(command), (*command[:-2], call_id, command.label))
     return marked
 
 
@@ -122,11 +122,15 @@ def _with_expiries(call_id: int, expiries: int) -> int:
 def _terms(command: Instruction) -> bytes:
     """Return what equal commands share."""
     if isinstance(command, Placement):
-        market, side, price, quantity, order_type, _, _ = command
-        return _pack_terms(0, market, side, price, quantity, order_type)
-    if isinstance(command, Cancellation):
-        return _pack_terms(2, command.market, 0, 0, 0, 0)
-    return _pack_terms(3, command.market, command.price, command.quantity, command.reduce_by, 0)
+        market, side, price, quantity, order_type, _, _, _ = command
+        terms = _pack_terms(0, market, side, price, quantity, order_type)
+    elif isinstance(command, Cancellation):
+        terms = _pack_terms(2, command.market, 0, 0, 0, 0)
+    else:
+        sizes = command.price, command.quantity, command.reduce_by
+        terms = _pack_terms(3, command.market, *sizes, 0)
+    # Terms begin with a byte that no label has, so the end of a label is unambiguous.
+    return terms + command.label
 
 
 def call_id_of(command: Placement | Replacement) -> int:

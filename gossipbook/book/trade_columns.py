@@ -8,6 +8,7 @@ from itertools import accumulate
 from operator import itemgetter, xor
 from typing import Any, NamedTuple
 
+from gossipbook.book.labels import Labels
 from gossipbook.book.level import Key
 from gossipbook.book.outcomes import History
 from gossipbook.book.payload import Placement
@@ -38,6 +39,9 @@ class TradeColumns(NamedTuple):
     """The taker's limit price; 0 for a market order."""
     taker_expiries_ms: Sequence[int]
     maker_expiries_ms: Sequence[int]
+    taker_labels: Sequence[bytes] = ()
+    maker_labels: Sequence[bytes] = ()
+    """Both are empty if none of the orders has a label."""
 
     def taker_order(self, place: int) -> tuple[int, int]:
         """Return the seq and index of the taker's order in the trade at row ``place``."""
@@ -69,9 +73,10 @@ def trade_columns(
     zeros = [0] * len(records)
     placements = of_commands(history.instructions)
     taker_expiries: Sequence[int]
+    taker_keys = commands
     seq_xors = index_xors = taker_expiries = maker_expiries = zeros
     if {*map(type, placements)} == {Placement} and not has_close:
-        _, sides, limits, _, _, expiries, _ = zip(*placements, strict=True)
+        _, sides, limits, _, _, expiries, _, _ = zip(*placements, strict=True)
         taker_expiries = expiries  # an order that trades when it is placed has not been replaced
     else:
         taker_keys, sides, limits = zip(*map(history.taker, positions), strict=True)
@@ -82,6 +87,7 @@ def trade_columns(
             taker_expiries = [*map(expires_ms, taker_keys, positions)]
     if expires_ms is not None:
         maker_expiries = [*map(expires_ms, maker_keys, positions)]
+    taker_labels, maker_labels = _labels(history.labels, taker_keys, maker_keys)
     return TradeColumns(
         takers=takers,
         makers=makers,
@@ -99,7 +105,15 @@ def trade_columns(
         limits=limits,
         taker_expiries_ms=taker_expiries,
         maker_expiries_ms=maker_expiries,
+        taker_labels=taker_labels,
+        maker_labels=maker_labels,
     )
+
+
+def _labels(labels: Labels, takers: Sequence[Key], makers: Sequence[Key]) -> list[Sequence[bytes]]:
+    if not labels or labels.keys().isdisjoint([*takers, *makers]):
+        return [(), ()]
+    return [[labels.get(key, b"") for key in keys] for keys in (takers, makers)]
 
 
 def _positions(starts: Sequence[int], records: Sequence[int]) -> list[int]:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from gossipbook.genesis.family import FAMILY_TERMS
 from gossipbook.genesis.market import REQUIRED_TERMS, TERMS, Market
 from gossipbook.genesis.member_names import composed
 from gossipbook.genesis.network import Genesis, describe_keys
@@ -86,7 +87,7 @@ def _other_markets(held: Genesis, given: Genesis) -> str:
 
 
 def _market_differences(held: Market, given: Market) -> Iterator[str]:
-    for term in (*REQUIRED_TERMS, *TERMS):
+    for term in (*REQUIRED_TERMS, *TERMS, *FAMILY_TERMS):
         ours, theirs = getattr(held, term), getattr(given, term)
         if ours == theirs:
             continue

@@ -24,7 +24,7 @@ class Bills:
 
     def add(self, trades: Iterable[Trade]) -> None:
         for trade in trades:
-            for fill in trade.fills:
+            for fill in trade._fills():
                 member = self._keys_of(fill.order_id.author)[0]
                 before = self.by_member.get(member, Position())
                 self.by_member[member] = Position(*map(add, before, position_of_fill(fill)))

@@ -104,7 +104,7 @@ class Depth(Aggregate[DepthChange]):
             ):
                 self._change_at(side, price, end, put, quantity)
             case Trade():
-                for fill in event.fills:
+                for fill in event._fills():
                     self._change_at(fill.side, fill.limit, fill.expires, take, fill.quantity)
             case Cancelled(side=side, price=price, quantity=quantity, expires=end):
                 self._change_at(side, price, end, take, quantity)

@@ -132,7 +132,7 @@ class Positions(Aggregate[dict[PeerId, Position]]):
     def _count(self, event: Event, count: Callable[[Decimal, Decimal], Decimal]) -> None:
         if not isinstance(event, Trade):
             return
-        for fill in event.fills:
+        for fill in event._fills():
             self._change(fill.order_id.author, position_of_fill(fill), count)
 
     def _change(

@@ -47,7 +47,7 @@ RELEASED = {
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.17.0": Formats(3, 6, 10, "6", "5", "1", ledger_file=1),
+    "0.17.0": Formats(3, 6, 10, "6", "6", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.

@@ -319,7 +319,7 @@ class NaiveMarket:
             )  # fmt: skip
 
     def _place(self, key: Key, placement: Placement) -> None:
-        _, side_code, price, quantity, time_in_force, expires_ms, _ = placement
+        _, side_code, price, quantity, time_in_force, expires_ms, _, _ = placement
         side = ["buy", "sell"][side_code]
         if price > 0 and time_in_force in (0, 3):
             expires_ms = self._until_close(expires_ms)

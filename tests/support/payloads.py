@@ -3,6 +3,8 @@
 Small numbers are favoured, so that orders cross and commands refer to existing orders.
 """
 
+from functools import partial
+
 from hypothesis import strategies as st
 from reference.authors import START_MS
 
@@ -10,6 +12,8 @@ from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 
 LIMIT = 2**63 - 1
+
+builds = partial(st.builds, label=st.just(b""))
 
 
 def instructions(market_count: int, latest_ms: int = LIMIT) -> st.SearchStrategy[Instruction]:
@@ -22,20 +26,16 @@ def instructions(market_count: int, latest_ms: int = LIMIT) -> st.SearchStrategy
     soon = st.sampled_from([1, 45_000, START_MS + 1_000])
     expiry = soon | st.integers(1, latest_ms)
     optional, optional_expiry = number | zero, zero | zero | expiry
-    resting = st.builds(
-        Placement, markets, sides, number, number, st.just(GTC), optional_expiry, zero
-    )
+    resting = builds(Placement, markets, sides, number, number, st.just(GTC), optional_expiry, zero)
     return st.one_of(
         resting,
         resting,
         resting,
-        st.builds(
-            Placement, markets, sides, number, number, st.integers(0, 3), optional_expiry, zero
-        ),
-        st.builds(Placement, markets, sides, zero, number, st.just(IOC), zero, zero),
-        st.builds(Cancellation, *target),
-        st.builds(Replacement, *target, number, zero, optional, optional_expiry, zero),
-        st.builds(Replacement, *target, optional, number, zero, optional_expiry, zero),
-        st.builds(Replacement, *target, zero, zero, number, optional_expiry, zero),
-        st.builds(Replacement, *target, optional, zero, optional, expiry, zero),
+        builds(Placement, markets, sides, number, number, st.integers(0, 3), optional_expiry, zero),
+        builds(Placement, markets, sides, zero, number, st.just(IOC), zero, zero),
+        builds(Cancellation, *target),
+        builds(Replacement, *target, number, zero, optional, optional_expiry, zero),
+        builds(Replacement, *target, optional, number, zero, optional_expiry, zero),
+        builds(Replacement, *target, zero, zero, number, optional_expiry, zero),
+        builds(Replacement, *target, optional, zero, optional, expiry, zero),
     )

@@ -86,6 +86,6 @@ def merged(change: MarketChange, market: Market) -> Market:
     """Return the revision that makes a change to ``market``. Raises UsageError if there is none."""
     revision = change.applied_to(market)
     Units.between(market, revision)
-    if (refusal := market._why_patience_forbids(revision)) is not None:
+    if (refusal := market._why_not_revisable_to(revision)) is not None:
         raise UsageError(refusal)
     return revision

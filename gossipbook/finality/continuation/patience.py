@@ -18,7 +18,7 @@ def with_patience(snapshot: bytes, old: Market, new: Market, *, sealed_ms: int) 
     the last seal. Raises UsageError if ``new`` may not follow ``old``.
     """
     if old.patient or not new.patient:
-        if refusal := old._why_patience_forbids(new):
+        if refusal := old._why_not_revisable_to(new):
             raise UsageError(refusal)
         return snapshot
     if 0 < new.closes_ms <= sealed_ms:  # backdated orders would change a result

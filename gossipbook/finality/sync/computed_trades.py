@@ -50,4 +50,5 @@ def _first_difference(kept: Iterable[Rows], certified: Rows) -> int | None:
 
 
 def _row(rows: Rows, number: int) -> list[object]:
-    return [column[number - rows.first] for column in rows.columns]
+    # A block in which no order has a label omits those columns.
+    return [column[number - rows.first] if column else b"" for column in rows.columns]

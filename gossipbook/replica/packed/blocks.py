@@ -55,7 +55,7 @@ class Block:
 
     def bare_trades(self, market: Market) -> list[BareTrade]:
         """Return the trades, without decoding the commands or building an event."""
-        _, record_counts, makers, codes, lots, _ = unpack_columns(self.results)
+        _, record_counts, makers, codes, lots, _, _ = unpack_columns(self.results)
         hlcs, commands = unpack_stamps(self.commands)
         records = [record for record, code in enumerate(codes) if code > 0]
         places = [*map(partial(bisect_right, [*accumulate(record_counts)]), records)]

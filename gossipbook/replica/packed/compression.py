@@ -1,4 +1,4 @@
-"""Compresses values and columns of integers. The result includes a checksum."""
+"""Compresses values and columns of integers or labels. The result includes a checksum."""
 
 import zlib
 from array import array
@@ -23,22 +23,24 @@ def unpack(data: bytes) -> Any:
         raise CorruptHistory(f"packed history fails its checksum ({error})") from None
 
 
-def pack_columns(columns: Iterable[Sequence[int]]) -> bytes:
-    """Pack columns of integers. This is quicker than ``pack``, and the result is smaller."""
+def pack_columns(columns: Iterable[Sequence[Any]]) -> bytes:
+    """Pack columns of integers or labels. This is quicker and smaller than ``pack``."""
     return pack([*map(_encode_column, columns)])
 
 
-def unpack_columns(data: bytes) -> list[Sequence[int]]:
+def unpack_columns(data: bytes) -> list[Sequence[Any]]:
     """Return the columns that were given to ``pack_columns``. Raises CorruptHistory."""
     return [*map(_decode_column, unpack(data))]
 
 
-def _encode_column(column: Sequence[int]) -> object:
+def _encode_column(column: Sequence[Any]) -> object:
     """Use the narrowest type that fits. The first bytes of all values come first, then the second
     ones, and so on, since those are alike.
     """
     try:
         return bytes(iter(column))
+    except TypeError:  # labels
+        return None, column
     except ValueError:
         pass
     for typecode in "hiq":

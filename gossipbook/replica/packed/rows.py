@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, groupby, zip_longest
-from operator import getitem, itemgetter, sub
+from operator import add, getitem, itemgetter, sub
 from typing import Any, TypeAlias
 
 from gossipbook.book.export import Commands
@@ -30,7 +30,9 @@ START: MergeKey = (-1, PeerId(b""), 0)
 END: MergeKey = (1 << 64, PeerId(b""), 0)
 """Merge keys before and after those of all entries."""
 
-_KINDS = {len(kind._fields): kind for kind in (Placement, Cancellation, Replacement)}
+_KINDS = {len(kind._fields) - 1: kind for kind in (Placement, Cancellation, Replacement)}
+"""Each kind of command, by the number of its integers. The label follows those."""
+
 _SLICES = {length: slice(length) for length in _KINDS}
 _SEQ_MASK = (1 << 32) - 1  # no memory holds a longer log
 
@@ -111,8 +113,9 @@ def pack_commands(commands: Commands, codes: Sequence[int]) -> bytes:
     """Pack commands whose keys have these codes."""
     hlcs, _, instructions = commands
     gaps = [*map(sub, hlcs, (0, *hlcs))]
-    fields = zip_longest(*instructions, fillvalue=0)
-    return pack_columns([gaps[:1], gaps[1:], codes, bytes(map(len, instructions)), *fields])
+    numbers, labels = [[*map(itemgetter(part), instructions)] for part in (slice(-1), -1)]
+    lengths, fields = bytes(map(len, numbers)), zip_longest(*numbers, fillvalue=0)
+    return pack_columns([gaps[:1], gaps[1:], codes, labels, lengths, *fields])
 
 
 def unpack_rows(data: bytes, authors: Sequence[LogId]) -> list[Row]:
@@ -122,9 +125,10 @@ def unpack_rows(data: bytes, authors: Sequence[LogId]) -> list[Row]:
 
 def unpack_commands(data: bytes, authors: Sequence[LogId]) -> Commands:
     """As ``unpack_rows``, in columns."""
-    first, gaps, codes, lengths, *fields = unpack_columns(data)
+    first, gaps, codes, labels, lengths, *fields = unpack_columns(data)
     kinds: Iterator[Any] = map(_KINDS.__getitem__, lengths)
-    values = map(getitem, zip(*fields, strict=True), map(_SLICES.__getitem__, lengths))
+    numbers = map(getitem, zip(*fields, strict=True), map(_SLICES.__getitem__, lengths))
+    values = map(add, numbers, zip(labels))
     hlcs = [*accumulate(chain(first, gaps))]
     return Commands(hlcs, keys_of(codes, authors), [*map(tuple.__new__, kinds, values)])
 

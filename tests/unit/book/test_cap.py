@@ -32,7 +32,7 @@ def test_cap_is_read_from_toml():
 )
 def test_network_file_with_a_cap_survives_wrapping(genesis, tmp_path):
     genesis.save(path := tmp_path / "club.network")
-    assert path.read_text().startswith("gossipbook network 5\n")
+    assert path.read_text().startswith("gossipbook network 6\n")
     path.write_text(path.read_text().replace("\n", " "))
     assert gb.Genesis.load(path).markets == (CAPPED,)
 

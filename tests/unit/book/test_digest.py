@@ -84,8 +84,8 @@ def test_digest_is_unaffected_by_later_commands():
 def test_level_hash_depends_on_queue_order():
     def root_of(keys):
         book, hasher = OrderBook(), BookHasher()
+        level = book.halves[BUY].add_level(5, 5)
         for ticket, key in enumerate(keys):
-            level = book.halves[BUY].level_at(5)
             level.append(RestingOrder(key, 1, 1, ticket, GTC, 0, level))
         hasher.refresh(book, ({5}, set()), (), {})
         return hasher.snapshots()[0].root()

@@ -20,7 +20,7 @@ def filled_book():
     book = OrderBook()
     tickets = iter(range(100))
     for side, price, seqs in ((BUY, 9, (0, 1, 2)), (BUY, 7, (3,)), (SELL, 11, (4, 5))):
-        level = book.halves[side].level_at(price if side == BUY else -price)
+        level = book.halves[side].add_level(price if side == BUY else -price, price)
         for seq in seqs:
             rest(level, seq, 10, 1 + seq, next(tickets))
     return book
@@ -81,7 +81,7 @@ def test_check_describes_each_invariant_violation():
     assert "lots" in broken(lambda book: setattr(find(book, 1), "remaining", 0))
     assert "`previous` link" in broken(lambda book: setattr(find(book, 1), "previous", None))
     assert "ranks" in broken(lambda book: book.halves[BUY].ranks.reverse())
-    assert "crossed" in broken(lambda book: rest(book.halves[SELL].level_at(-8), 9, 1, 1, 99))
+    assert "crossed" in broken(lambda book: rest(book.halves[SELL].add_level(-8, 8), 9, 1, 1, 99))
 
 
 def engine_with_orders():

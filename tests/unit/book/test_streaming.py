@@ -39,15 +39,16 @@ class ClosedOrders:
 SIDE, LOTS, EARLIER = st.integers(0, 1), st.integers(1, 9), st.integers(0, 39)
 PRICE, NEW_PRICE = st.integers(97, 103), st.integers(98, 102)
 NONE, END = st.just(0), st.integers(1, 60)
+NO_LABEL, REF = st.just(b""), st.sampled_from([b"", b" job-17"])
 INSTRUCTIONS = st.one_of(
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, st.integers(0, 3), NONE, NONE),
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, NONE, NONE),
-    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, END, NONE),
-    st.builds(Placement, NONE, SIDE, NONE, LOTS, st.just(IOC), NONE, NONE),
-    st.builds(Cancellation, NONE, EARLIER, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NEW_PRICE, LOTS, NONE, NONE, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, LOTS, NONE, NONE),
-    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, NONE, END, NONE),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, st.integers(0, 3), NONE, NONE, REF),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, NONE, NONE, REF),
+    st.builds(Placement, NONE, SIDE, PRICE, LOTS, NONE, END, NONE, REF),
+    st.builds(Placement, NONE, SIDE, NONE, LOTS, st.just(IOC), NONE, NONE, REF),
+    st.builds(Cancellation, NONE, EARLIER, NONE, NO_LABEL),
+    st.builds(Replacement, NONE, EARLIER, NONE, NEW_PRICE, LOTS, NONE, NONE, NONE, NO_LABEL),
+    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, LOTS, NONE, NONE, NO_LABEL),
+    st.builds(Replacement, NONE, EARLIER, NONE, NONE, NONE, NONE, END, NONE, NO_LABEL),
 )
 STEPS = st.tuples(st.sampled_from(AUTHORS), INSTRUCTIONS)
 FLOWS = st.integers(0, 60).flatmap(lambda size: st.lists(STEPS, min_size=size, max_size=size))

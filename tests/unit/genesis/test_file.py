@@ -56,7 +56,7 @@ def test_members_without_names_round_trip(path: Path) -> None:
 def test_network_file_has_documented_layout(text: str) -> None:
     lines = text.splitlines()
     assert lines[:3] == [
-        "gossipbook network 5",
+        "gossipbook network 6",
         "# club: ONE, TWO",
         f"id {CLOSED.network_id.hex()}",
     ]
@@ -145,7 +145,7 @@ def test_corrupt_file_error_gives_path_and_remedy(path: Path, text: str) -> None
         ("Content-Transfer-Encoding: base64\n\nZ29z", "is an encoded email"),
         (text.encode("utf-16-le"), "another encoding"),
         (text.replace("alice", "José").encode("cp1252"), "0xe9, is not valid UTF-8"),
-        (text.replace("network 5", "network 6"), "use the version of gossipbook that wrote it"),
+        (text.replace("network 6", "network 7"), "use the version of gossipbook that wrote it"),
     ]:
         assert message in load_error(path, data)
 

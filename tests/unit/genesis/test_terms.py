@@ -269,7 +269,7 @@ def test_network_file_preserves_funds_and_hours(first: Market, tmp_path: Path) -
     genesis = gb.Genesis("club", [first], members, witnesses=members.values()).with_revisions(later)
     genesis.save(tmp_path / "file")
     lines = (tmp_path / "file").read_text().splitlines()
-    assert lines[0] == "gossipbook network 5"
+    assert lines[0] == "gossipbook network 6"
     assert lines[5 : lines.index("genesis")] == [
         "# revision X 0.5 0.1 cancel-both",
         "# hours 1896080400000 1896084000000",

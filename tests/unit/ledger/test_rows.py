@@ -8,8 +8,12 @@ import gossipbook as gb
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement
+from gossipbook.book.trade_columns import TradeColumns
+from gossipbook.genesis import MAX_START_MS
+from gossipbook.gossip.framework.config import MAX_FRAME_BYTES
 from gossipbook.ledger.builder import SegmentBuilder
-from gossipbook.ledger.rows import MAX_ROWS, MAX_ROWS_BYTES, Rows
+from gossipbook.ledger.rows import MAX_ROWS, MAX_ROWS_BYTES, Rows, encode_rows
+from gossipbook.ledger.tree import MAX_BLOCK_BYTES
 from gossipbook.util.encoding import MAX_INTEGER, decode, encode
 
 TEA = gb.Market("TEA", "0.01", "0.5")
@@ -17,12 +21,15 @@ AUTHORS = [bytes([number]) * 32 for number in range(3)]
 
 sizes = st.integers(1, 4) | st.sampled_from([255, 257, 65_537, 1 << 32, MAX_INTEGER])
 expiries = st.sampled_from([0, 0, 5_000, 1 << 41, MAX_INTEGER])
-zero = st.just(0)
+zero, no_label = st.just(0), st.just(b"")
+labels = st.sampled_from([b"", b"", b" job-17", " räck 7".encode()])
 instructions = st.one_of(
-    st.builds(Placement, zero, st.integers(0, 1), sizes, sizes, zero, expiries, zero),
-    st.builds(Placement, zero, st.integers(0, 1), zero, sizes, st.just(1), zero, zero),
-    st.builds(Replacement, zero, st.integers(0, 9), zero, sizes, sizes, zero, expiries, zero),
-    st.builds(Cancellation, zero, st.integers(0, 9), zero),
+    st.builds(Placement, zero, st.integers(0, 1), sizes, sizes, zero, expiries, zero, labels),
+    st.builds(Placement, zero, st.integers(0, 1), zero, sizes, st.just(1), zero, zero, labels),
+    st.builds(
+        Replacement, zero, st.integers(0, 9), zero, sizes, sizes, zero, expiries, zero, no_label
+    ),
+    st.builds(Cancellation, zero, st.integers(0, 9), zero, no_label),
 )
 
 
@@ -84,7 +91,44 @@ def test_trades_of_one_command_are_split_into_segments_of_bounded_size():
     segments = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
     assert trades_in(segments) == engine.trades()
     assert len(segments) == 2
-    assert MAX_ROWS * (2 * 32 + 16 * 8) + 1_000 < MAX_ROWS_BYTES
+
+
+def test_largest_block_decodes_and_fits_a_frame():
+    places = range(MAX_ROWS)
+
+    def spread(largest):
+        return [largest * (place % 2) for place in places]
+
+    def keys(first):
+        return [(first + place).to_bytes(32) for place in places]
+
+    def labels(first):
+        return [b"%032d %0128d" % (place, first + place) for place in places]
+
+    numbers = dict.fromkeys(TradeColumns._fields, spread(MAX_INTEGER))
+    numbers |= {name: spread(255) for name in numbers if "index" in name}
+    trades = TradeColumns(**numbers)._replace(
+        takers=keys(0),
+        makers=keys(MAX_ROWS),
+        times_ms=spread(MAX_START_MS),
+        taker_sides=spread(1),
+        taker_labels=labels(0),
+        maker_labels=labels(MAX_ROWS),
+    )
+    rows = Rows.decode(encode_rows(gb.Market("*", family=True), MAX_INTEGER, trades))
+    assert rows.columns == trades
+    assert MAX_ROWS_BYTES < MAX_BLOCK_BYTES < MAX_FRAME_BYTES - 1_000
+
+
+def test_rows_of_a_family_have_full_symbols():
+    engine = MatchingEngine(gb.Market("ITEM/*", family=True))
+    for seq, label in enumerate([b"sword", b"swords sword", b"sword job"]):
+        for side in (BUY, SELL):
+            engine.apply((AUTHORS[side], seq, 0), Placement(0, side, 5, 1, GTC, label=label))
+    (segment,) = SegmentBuilder(engine, first=0, offset=0).segments(engine.position)
+    assert trades_in([segment]) == engine.trades()
+    places = [*map(Rows.decode(segment.rows).places_in, (b"sword", b"swords", b"job", b"nail"))]
+    assert places == [[0, 2], [1], [], []]
 
 
 @pytest.mark.parametrize(

@@ -31,6 +31,8 @@ def test_trades_become_one_list_for_each_field() -> None:
         "taker_expires": [None, None],
         "maker_expires": [None, None],
         "final": [False, False],
+        "taker_ref": [None, None],
+        "maker_ref": [None, None],
         "id": [trade.id] * 2,
         "buyer": [BOB.peer_id.hex()] * 2,
         "seller": [ALICE.peer_id.hex()] * 2,

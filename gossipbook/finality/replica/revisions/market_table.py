@@ -244,7 +244,7 @@ class MarketTable(ListedMarkets):
         present = genesis.market(symbol)
         if market == present:
             return f"{symbol} is listed like this already"
-        if (refusal := present._why_patience_forbids(market)) is not None:
+        if (refusal := present._why_not_revisable_to(market)) is not None:
             return refusal
         try:
             Units.between(present, market)

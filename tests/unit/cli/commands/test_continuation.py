@@ -47,7 +47,7 @@ def test_continuation_creates_network_file_from_final_vote_states(folder: Path) 
     assert Path("0.db.until-0").exists()
     again = run("continue", "0.db", "club.network", "--word", signed.stdout)
     assert (again.exit_code, again.stdout) == (0, made.stdout)
-    assert "network 5" in Path("next.network").read_text()
+    assert "network 6" in Path("next.network").read_text()
 
 
 def test_continuation_reads_new_market_terms_from_toml(folder: Path) -> None:
