@@ -7,6 +7,7 @@ from datetime import datetime
 
 from gossipbook.book.events import Event
 from gossipbook.book.reports import BareTrade
+from gossipbook.errors import UsageError
 from gossipbook.market_data.exact import exact_sums
 from gossipbook.replica.market import Update, unbuilt_events
 from gossipbook.replica.trade_sums import Forgotten
@@ -23,6 +24,9 @@ class Aggregate[Change](ABC):
     least 100 digits, regardless of the decimal context. Do divisions outside these two methods, for
     example in ``changes``.
     """
+
+    _is_for_one_market = False
+    """Whether the events of a whole family would give a wrong result."""
 
     @abstractmethod
     def add(self, event: Event) -> None:
@@ -64,6 +68,8 @@ class Aggregate[Change](ABC):
         """Apply an update of the market: its rollbacks, its events, and the order in which seals
         have put the tentative ones. Return the changes, or None.
         """
+        if self._is_for_one_market and update.market.endswith("*"):
+            self._refuse_family(update)
         if self._takes_bare_trades and (unbuilt := unbuilt_events(update)) is not None:
             self._add_bare_trades(unbuilt.bare_trades())
             update = replace(update, events=unbuilt.later)
@@ -76,3 +82,12 @@ class Aggregate[Change](ABC):
                 self.add(event)
         self._finalize(update.final)
         return self.changes()
+
+    def _refuse_family(self, update: Update) -> None:
+        """Raise UsageError unless this is a fixed market, whose symbol may end in a star too."""
+        symbols = {event.command_id.market for event in update.events} - {update.market}
+        if symbols:
+            raise UsageError(
+                f"{type(self).__name__} cannot mix the markets of the family {update.market}; feed "
+                f"it the updates of one, such as {min(symbols)}"
+            )

@@ -5,10 +5,17 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from gossipbook.book.events import Trade
+from gossipbook.book.events import Fill, Trade
 from gossipbook.identity import PeerId
 from gossipbook.market_data.exact import add
 from gossipbook.market_data.positions import Position, position_of_fill
+
+
+def sum_of_fills(fills: Iterable[Fill]) -> Position:
+    total = Position()
+    for fill in fills:
+        total = Position(*map(add, total, position_of_fill(fill)))
+    return total
 
 
 class Bills:

@@ -40,6 +40,8 @@ class Depth(Aggregate[DepthChange]):
     ``DepthChange`` contains all price levels; later ones only those that changed.
     """
 
+    _is_for_one_market = True
+
     def __init__(self) -> None:
         self._number = 0
         self._now: datetime | None = None

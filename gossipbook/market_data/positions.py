@@ -90,6 +90,8 @@ class Positions(Aggregate[dict[PeerId, Position]]):
     are reported, and reading a position raises PositionUnknown.
     """
 
+    _is_for_one_market = True
+
     def __init__(self) -> None:
         self._positions: dict[PeerId, Position] = {}
         self._told: dict[PeerId, Position] = {}  # last reported positions of changed authors

@@ -29,21 +29,24 @@ the call much.
 
 async def histories_in_steps(driver: Driver, symbols: Sequence[str]) -> list[Update]:
     """Return the history of each market, as of the call's end. Cancellation has no side effects."""
-    histories = [driver.protocol.replica.history(symbol) for symbol in symbols]
-    packed = [history for history in histories if isinstance(history, PackedHistory)]
+    located = map(driver.protocol.replica.queries.locate, symbols)
+    packed = [
+        (history, suffix) for history, suffix in located if isinstance(history, PackedHistory)
+    ]
     built: dict[Segment, list[Event]] = {}
     for _ in range(MAX_ROUNDS):
-        await _in_turns(chain.from_iterable(history.build_events(built) for history in packed))
+        steps = (history.build_events(built, suffix) for history, suffix in packed)
+        await _in_turns(chain.from_iterable(steps))
         driver.apply_pending()
         built = {
             segment: built[segment]
-            for history in packed
+            for history, _ in packed
             for segment in history.segments.all
             if segment in built
         }
-        if len(built) == sum([len(history.segments.all) for history in packed]):
+        if len(built) == sum([len(history.segments.all) for history, _ in packed]):
             break
-    return [history.as_built_update(built) for history in packed]
+    return [history.as_built_update(built, suffix) for history, suffix in packed]
 
 
 async def trades_in_steps(
@@ -76,7 +79,7 @@ async def history_for_candles(driver: Driver, symbol: str) -> Update:
     read = await trades_in_steps(driver, symbol)
     history = driver.protocol.replica.history(symbol)
     assert isinstance(history, PackedHistory)
-    return history.as_update(read)
+    return history.as_unbuilt_update(read)
 
 
 async def _in_turns(steps: Iterator[None]) -> None:

@@ -12,10 +12,11 @@ How the earlier commands are kept, and what is final, depends on the kind of his
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import Final
 
 from gossipbook.book.accounts import AuthorTotals
-from gossipbook.book.events import OrderStatus
+from gossipbook.book.events import Cancelled, OrderStatus
 from gossipbook.book.final_orders import FinalOrders
 from gossipbook.book.level import Key
 from gossipbook.book.order_book import Book
@@ -26,7 +27,9 @@ from gossipbook.replica.retained import RetainedHistory
 
 
 class MarketHistory(ABC):
-    """The reads of one market that every kind of history answers."""
+    """The reads of one market or family that every kind of history answers. A ``suffix`` selects
+    one market of a family, unless it is empty.
+    """
 
     def __init__(self, live: MarketReplica) -> None:
         self.live: Final = live
@@ -39,7 +42,7 @@ class MarketHistory(ABC):
         """The market's retained commands, trades, fills and closed orders."""
 
     @abstractmethod
-    def as_update(self) -> Update:
+    def as_update(self, suffix: bytes = b"") -> Update:
         """Return the market's retained history as one update. Its first events are the orders that
         were resting when that history begins.
         """
@@ -56,9 +59,9 @@ class MarketHistory(ABC):
 
     # ---------------------------------------------------------------- orders
 
-    def open_orders(self, author: PeerId) -> list[OrderStatus]:
+    def open_orders(self, author: PeerId, suffix: bytes = b"") -> list[OrderStatus]:
         """Return an author's open orders, bids before asks, best prices first."""
-        statuses = map(self.status_of, self.live.engine.open_keys(author, self.live.now_ms))
+        statuses = map(self.status_of, self.live.engine.open_keys(author, self.live.now_ms, suffix))
         return [status for status in statuses if status and status.state == "open"]
 
     def status_of(self, key: Key) -> OrderStatus | None:
@@ -67,24 +70,34 @@ class MarketHistory(ABC):
         status = live.engine.order(key, live.now_ms, live.final_ms)
         return status or self.retained.closed_status(key)
 
-    def closed_by(self, author: PeerId, last: int | None) -> list[OrderStatus]:
+    def closed_by(self, author: PeerId, last: int | None, suffix: bytes = b"") -> list[OrderStatus]:
         """Return an author's retained closed or rejected orders. With ``last``, the result includes
         the newest ``last`` of them, and may omit older ones.
         """
         live = self.live
-        return self.retained.closed_by(author, last, now_ms=live.now_ms, final_ms=live.final_ms)
+        return self.retained.closed_by(
+            author, last, now_ms=live.now_ms, final_ms=live.final_ms, suffix=suffix
+        )
 
-    def available(self, author: PeerId, *, final: bool) -> Funds | None:
-        """Return what an author can still sell and spend; with ``final``, as of the latest seal."""
+    def available(self, author: PeerId, *, final: bool, suffix: bytes = b"") -> Funds | None:
+        """Return what an author can still sell and spend; with ``final``, as of the latest seal.
+        The accounts of a slot must still be kept.
+        """
         live = self.live
         if final and live.revision.market.funds:
-            return self._final_funds(author)
-        return live.engine.available(author, live.now_ms)
+            return self._final_funds(author, suffix)
+        return live.engine.available(author, live.now_ms, suffix)
+
+    def _expiries_in(self, suffix: bytes, expiries: Sequence[Cancelled]) -> Sequence[Cancelled]:
+        if not suffix:
+            return expiries
+        symbol = self.live.revision.market._symbol_with(suffix)
+        return [expiry for expiry in expiries if expiry.order_id.market == symbol]
 
     # ---------------------------------------------------------------- as of the latest seal
 
     @abstractmethod
-    def final_book(self) -> Book:
+    def final_book(self, suffix: bytes = b"") -> Book:
         """Return the book as of the latest seal."""
 
     @abstractmethod
@@ -96,5 +109,5 @@ class MarketHistory(ABC):
         """Return an author's open orders as of the latest seal, without a rollback."""
 
     @abstractmethod
-    def _final_funds(self, author: PeerId) -> Funds | None:
+    def _final_funds(self, author: PeerId, suffix: bytes) -> Funds | None:
         """Return an author's available funds as of the latest seal, in a market with funds."""

@@ -13,8 +13,8 @@ START_MS = 1_800_000_000_000
 
 
 def labelled_stream(seed, count, suffixes_at, *, step_ms=1, family=None):
-    """Return (key, command, time in ms) for each command. A cancel or replacement names its target's
-    market. In a `family` of slots, expiries are capped as the signer caps them.
+    """Return (key, command, time in ms) for each command. A cancel or replacement names its
+    target's market. In a `family` of slots, expiries are capped as the signer caps them.
     """
     random, placed, stream = SeededRandom(seed), {}, []
     for number, (key, command) in enumerate(random_commands(random, count, ending_from_ms=1)):
@@ -52,7 +52,7 @@ class FixedMarkets(dict):
 
 
 def apply_with_rollbacks(engine, stream, random):
-    """Apply a stream. Now and then, apply some of it with other labels first, and roll that back."""
+    """Apply a stream. Now and then, apply some of it with other labels first, and undo that."""
     for number, command in enumerate(stream):
         if random.chance(4_000):
             position = engine.position

@@ -12,7 +12,7 @@ network without witnesses has this kind of history only while a continuation end
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeGuard
 
 from gossipbook.book.accounts import AuthorTotals
@@ -54,6 +54,8 @@ class Retired(NamedTuple):
 class RetiredEngines(RetainedHistory):
     """The history of a market with checkpoints. ``retired`` is oldest first."""
 
+    is_ever_pruned = True
+
     def __init__(self, live: MarketReplica, retired: Sequence[Retired]) -> None:
         super().__init__(live)
         self._engines = [engine for _, engine, _ in retired]
@@ -72,6 +74,9 @@ class RetiredEngines(RetainedHistory):
     def _parts_with_trades(self, author: PeerId | None, start: int) -> Iterable[Reports]:
         return reversed(self._engines)
 
+    def _parts_in(self, suffix: bytes) -> Iterable[Reports]:
+        return reversed(self._engines)
+
     def closed_status(self, key: Key) -> OrderStatus | None:
         for engine in reversed(self._engines):
             if (status := engine.order(key)) is not None:
@@ -79,10 +84,12 @@ class RetiredEngines(RetainedHistory):
         return None
 
     def closed_by(
-        self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int
+        self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int, suffix: bytes
     ) -> list[OrderStatus]:
-        older = [order for engine in self._engines for order in engine.closed_by(author, last)]
-        return older + self._live.engine.closed_by(author, last, now_ms, final_ms)
+        found: list[OrderStatus] = []
+        for engine in self._engines:
+            found += engine.closed_by(author, last, suffix=suffix)
+        return found + self._live.engine.closed_by(author, last, now_ms, final_ms, suffix)
 
 
 class EmittedEvents(NamedTuple):
@@ -99,13 +106,13 @@ class EmittedEvents(NamedTuple):
 @dataclass(slots=True, eq=False, repr=False)
 class _FinalReads:
     """Cached reads of one engine as of the latest seal. Each costs a rollback and replay of the
-    tentative commands, whose number grows for as long as finality stalls.
+    tentative commands, whose number grows for as long as finality stalls. The tables are by suffix.
     """
 
     generation: int
     position: int
-    book: Book | None = None
-    funds_of: Callable[[PeerId], Funds] | None = None
+    books: dict[bytes, Book] = field(default_factory=dict)
+    funds_of: dict[bytes, Callable[[PeerId], Funds]] = field(default_factory=dict)
     """Returns an author's available funds, with the expiries up to ``funds_ms``."""
     funds_ms: int = 0
 
@@ -244,9 +251,9 @@ class CheckpointedHistory(MarketHistory):
     def retained(self) -> RetiredEngines:
         return RetiredEngines(self.live, self._retired)
 
-    def as_update(self) -> Update:
+    def as_update(self, suffix: bytes = b"") -> Update:
         offset = self._retired[0].offset if self._retired else self.live.offset
-        return self._update_from(self._retired, offset)
+        return self._update_from(self._retired, offset, suffix)
 
     def update_since(self, final_position: int) -> Update:
         commands, expiries = unpack_position(final_position)
@@ -254,7 +261,9 @@ class CheckpointedHistory(MarketHistory):
         history = self._update_from(self._retired, commands)
         return replace(history, events=history.events[expiries:], final=history.final[expiries:])
 
-    def _update_from(self, retired: Sequence[Retired], position: int) -> Update:
+    def _update_from(
+        self, retired: Sequence[Retired], position: int, suffix: bytes = b""
+    ) -> Update:
         """Return the events of the market's commands from index ``position`` on. The events are
         read from the ``retired`` matching engines, then from the current engine. Only the oldest
         engine reports the resting orders that it inherited at a checkpoint.
@@ -262,17 +271,17 @@ class CheckpointedHistory(MarketHistory):
         old: list[Event] = []
         for place, (_, old_engine, offset) in enumerate(retired):
             earliest = 0 if place == 0 else old_engine.first_position
-            old += events_of(old_engine, max(position - offset, earliest))
+            old += events_of(old_engine, max(position - offset, earliest), suffix=suffix)
         live, engine = self.live, self.live.engine
         first = max(position - live.offset, engine.first_position if retired else 0)
-        events = *old, *events_of(engine, first), *live.expired
-        final = *old, *events_of(engine, first, live.final_position), *live.final_expiries()
+        new = events_of(engine, first, suffix=suffix)
+        newly_final = events_of(engine, first, live.final_position, suffix)
         return Update(
-            live.symbol,
+            live.revision.market._symbol_with(suffix),
             position,
             undone=(),
-            events=events,
-            final=final,
+            events=(*old, *new, *self._expiries_in(suffix, live.expired)),
+            final=(*old, *newly_final, *self._expiries_in(suffix, live.final_expiries())),
             final_position=live.emitted_position,
         )
 
@@ -281,11 +290,11 @@ class CheckpointedHistory(MarketHistory):
 
     # ---------------------------------------------------------------- as of the latest seal
 
-    def final_book(self) -> Book:
-        cached = self._cached_final_reads()
-        if cached.book is None:
-            cached.book = self._read_final(MatchingEngine.book)
-        return cached.book
+    def final_book(self, suffix: bytes = b"") -> Book:
+        books = self._cached_final_reads().books
+        if suffix not in books:
+            books[suffix] = self._read_final(lambda engine: engine.book(suffix))
+        return books[suffix]
 
     def final_status_of(self, key: Key) -> OrderStatus | None:
         live = self.live
@@ -294,15 +303,17 @@ class CheckpointedHistory(MarketHistory):
     def final_open_orders(self, author: PeerId) -> FinalOrders:
         return self.live.engine.final_orders(author, self.live.final_ms)
 
-    def _final_funds(self, author: PeerId) -> Funds | None:
+    def _final_funds(self, author: PeerId, suffix: bytes) -> Funds | None:
         engine, final_ms = self.live.engine, self.live.final_ms
         if engine.final_position == engine.position:
-            return engine.available(author, final_ms)
+            return engine.available(author, final_ms, suffix)
         cached = self._cached_final_reads()
-        if cached.funds_of is None or cached.funds_ms != final_ms:
-            cached.funds_of = self._read_final(lambda engine: engine.funds_snapshot(final_ms))
-            cached.funds_ms = final_ms
-        return cached.funds_of(author)
+        if cached.funds_ms != final_ms:
+            cached.funds_of, cached.funds_ms = {}, final_ms
+        if suffix not in cached.funds_of:
+            funds_of = self._read_final(lambda engine: engine.funds_snapshot(final_ms, suffix))
+            cached.funds_of[suffix] = funds_of
+        return cached.funds_of[suffix](author)
 
     def _read_final[T](self, read: Callable[[MatchingEngine], T]) -> T:
         """Like ``as_sealed``, but without a replay while nothing is final, as without witnesses."""

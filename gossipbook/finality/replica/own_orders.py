@@ -5,9 +5,10 @@ from decimal import Decimal
 from math import inf
 
 from gossipbook.book.commands import SIDES, Command, LimitOrder, MarketOrder, OrderId, ReplaceOrder
+from gossipbook.book.labels import suffix_in
 from gossipbook.book.level import Key
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
-from gossipbook.genesis import Side
+from gossipbook.genesis import Market, Side
 from gossipbook.genesis.amounts import exact_sum
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import KIND_APPROVAL, Entry
@@ -22,6 +23,7 @@ def exposure_of(
     author: PeerId,
     unsealed: Iterable[tuple[Key | None, Instruction]],
     early: Iterable[Command] = (),
+    suffix: bytes = b"",
 ) -> dict[Side, Decimal]:
     """Return how much an author can still buy and sell beyond its final trades.
 
@@ -30,10 +32,11 @@ def exposure_of(
     quantity may find the order almost filled, and adds all of that quantity.
 
     The ``early`` commands still wait for a listing, perhaps of a finer lot than the market has now.
+    A ``suffix`` selects one market of a family.
     """
     revision = history.live.revision
     final_orders = history.final_open_orders(author)
-    lots = list(final_orders.lots)
+    lots = final_orders.lots_in(suffix) if suffix else list(final_orders.lots)
     unsealed_sides: dict[Key | None, int] = {}
 
     def side_of(target: Key) -> int | None:
@@ -41,6 +44,8 @@ def exposure_of(
 
     for key, signed in unsealed:
         if signed.market != revision.number and signed.market not in revision.earlier:
+            continue
+        if suffix and suffix_in(signed.label) != suffix:
             continue
         command = revision.convert(signed)
         if type(command) is Placement:
@@ -51,19 +56,24 @@ def exposure_of(
             if side is not None:
                 lots[side] += command.quantity
     exposure = dict(zip(SIDES, map(revision.market.lots_to_quantity, lots), strict=True))
-    for early_side, quantity in _new_quantities(early, revision.market.symbol, side_of):
+    market = revision.market._market_with(suffix) if suffix else revision.market
+    for early_side, quantity in _new_quantities(early, market, side_of):
         exposure[early_side] = exact_sum(exposure[early_side], quantity)
     return exposure
 
 
 def _new_quantities(
-    commands: Iterable[Command], symbol: str, side_of: Callable[[Key], int | None]
+    commands: Iterable[Command], market: Market, side_of: Callable[[Key], int | None]
 ) -> Iterator[tuple[Side, Decimal]]:
     """Yield the side and quantity of each order in one market, and of each new quantity."""
+
+    def is_in_market(symbol: str) -> bool:
+        return symbol == market.symbol or bool(market._suffix_of(symbol))
+
     for command in commands:
-        if isinstance(command, LimitOrder | MarketOrder) and command.market == symbol:
+        if isinstance(command, LimitOrder | MarketOrder) and is_in_market(command.market):
             yield command.side, command.quantity
-        elif isinstance(command, ReplaceOrder) and command.order_id.market == symbol:
+        elif isinstance(command, ReplaceOrder) and is_in_market(command.order_id.market):
             target = command.order_id
             side = side_of((target.author, target.seq, target.index))
             if side is not None and command.quantity is not None:
@@ -80,8 +90,8 @@ class UnsealedOrders(OrdersThatMayRest):
     def order_ids(self, symbol: str, *, local_ms: int) -> list[OrderId]:
         """An expired order needs a cancel too, which precedes the late orders of later seals."""
         self.read_log()
-        history = self._replica.history(symbol)
-        return self._expiring_after(history, history.live.final_ms)
+        history, suffix = self._replica.queries.locate(symbol)
+        return self._expiring_after(history, suffix, history.live.final_ms)
 
     def due_hlc(self, symbols: Iterable[str]) -> int:
         """A cancel also waits behind any other entry that is held back."""

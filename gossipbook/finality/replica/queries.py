@@ -89,22 +89,35 @@ class SealedQueries(Queries):
         """Return one update with a market's retained history, and the per-author totals of its
         pruned trades.
         """
-        history, start = self.market_history(symbol), self.history_start
-        market = history.live
+        (history, suffix), start = self.locate(symbol), self.history_start
+        market, update = history.live, history.as_update(suffix)
         if market.index >= len(start.market_parts) or start.number == 0:
-            return history.as_update()
+            return update
+        if self._opens_after_pruned(history, suffix):
+            return update
         totals = self._pruned_history.totals_at(start.number)
         assert totals is not None, "a retained checkpoint has no trade totals"
         trades = range(start.totals[market.index].trades)
         forgotten = self.pruned_trades(market.index, start.number, totals.markets, trades)
-        return replace(history.as_update(), forgotten=forgotten)
+        return replace(update, forgotten=forgotten._without_sums() if suffix else forgotten)
+
+    def _opens_after_pruned(self, history: MarketHistory, suffix: bytes) -> bool:
+        """Return whether this is a slot that had not opened when the pruned history ended."""
+        family, start = history.live.revision.market._family, self.history_start
+        if family is None or not (hours_ms := family.hours_ms(suffix)):
+            return False
+        sealed_ms = start.state(self._table.genesis).time_ms
+        return max(start.latest_entry_ms, sealed_ms) < hours_ms.start
 
     def may_have_pruned_trades(self, symbol: str, author: PeerId) -> bool:
         """Return False only if the retained history is known to have all of an author's trades.
         Those of a network that this one continues are no part of its history.
         """
-        start, index = self.history_start, self.market_history(symbol).live.index
+        (history, suffix), start = self.locate(symbol), self.history_start
+        index = history.live.index
         if start.number <= self._table.genesis.first_seal:
+            return False
+        if self._opens_after_pruned(history, suffix):
             return False
         if index >= len(start.totals) or not start.totals[index].trades:
             return False
@@ -134,8 +147,10 @@ class SealedQueries(Queries):
         """
         if order_id.author != self._owner:
             return None
-        closed = self._closed_in_pruned_history()
-        return next((order for order in closed if order.order_id == order_id), None)
+        for order in self._closed_in_pruned_history():
+            if order.order_id[1:] == order_id[1:] and self.is_in(order_id.market, order.order_id):
+                return order
+        return None
 
     def _closed_in_pruned_history(self) -> tuple[OrderStatus, ...]:
         return self._pruned_history.closed(self.history_start.number)

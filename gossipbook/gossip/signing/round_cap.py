@@ -9,10 +9,13 @@ would so trade in the next round. An order must still rest in longer hours, so t
     none                            if the signer has approved a later close in its place, or none
 
 A signer that has not heard of an extension cannot tell it from a next round, and caps too early.
+
+An order for a slot is also capped at that slot's close, without which matching rejects it.
 """
 
 from collections.abc import Callable, Sequence
 
+from gossipbook.book.labels import suffix_in
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.genesis import HALTED, Genesis, Market
 
@@ -37,6 +40,8 @@ def capped(
     result: list[Instruction] = []
     for command in commands:
         cap_ms = caps_ms.get(command.market, 0)
+        if command.label and (slot_ms := _slot_close_ms(command, genesis)):
+            cap_ms = min(slot_ms, cap_ms or slot_ms)
         if cap_ms and not isinstance(command, Cancellation) and _outlasts(command, cap_ms):
             command = command._replace(expires_ms=cap_ms)
         result.append(command)
@@ -52,15 +57,23 @@ def may_have_been_capped(
     """
     if command.expires_ms < 0:  # a lifetime, which counts from the signature
         command = command._replace(expires_ms=signed_ms - command.expires_ms)
-    is_close = genesis.continues is not None or any(
-        revision._deadline_ms == stored_ms for revision in _revisions_like(command.market, genesis)
-    )
+    closes_ms = [revision._deadline_ms for revision in _revisions_like(command.market, genesis)]
+    closes_ms.append(_slot_close_ms(command, genesis))
+    is_close = genesis.continues is not None or stored_ms in closes_ms
     return is_close and stored_ms > 0 and _outlasts(command, stored_ms)
 
 
 def has_had_close(command: Placement, genesis: Genesis) -> bool:
     """Return whether a close in this network can have shortened an order's expiry."""
-    return any(revision._deadline_ms for revision in _revisions_like(command.market, genesis))
+    revisions = _revisions_like(command.market, genesis)
+    return any(revision._deadline_ms or revision.every for revision in revisions)
+
+
+def _slot_close_ms(command: Instruction, genesis: Genesis) -> int:
+    """Return the close of the command's slot; 0 in any other market."""
+    is_known = command.market < len(genesis.revisions)
+    family = genesis.revisions[command.market]._family if is_known else None
+    return family.hours_ms(suffix_in(command.label)).stop if family else 0
 
 
 def _cap_ms(

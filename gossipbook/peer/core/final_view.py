@@ -132,7 +132,7 @@ class FinalView:
         if not replica.has_work_before_tail:
             return 0
         symbols = dict.fromkeys([receipt.order_id.market for receipt in receipts])
-        return max([replica.market(symbol).earliest_apply_us() for symbol in symbols])
+        return max([replica.market_with(symbol).earliest_apply_us() for symbol in symbols])
 
     def final_status(self, order_id: OrderId) -> OrderStatus | None:
         """Return the status of a sealed order as of the latest seal."""
@@ -142,11 +142,11 @@ class FinalView:
 
     def results_of(self, receipts: Sequence[Receipt]) -> list[OrderResult]:
         """Return the results of final orders. Raises HistoryForgotten."""
-        results, history = [], None
+        results, history, symbol = [], None, None
         for receipt in receipts:
             order_id = receipt.order_id
-            if history is None or history.live.symbol != order_id.market:
-                history = self._sealed_market(order_id.market)
+            if history is None or symbol != order_id.market:
+                history = self._sealed_market(symbol := order_id.market)
             key = order_id.author, order_id.seq, order_id.index
             status = history.final_status_of(key) or self._peer.replica.queries.closed_order(
                 order_id
@@ -179,19 +179,21 @@ class FinalView:
             FillSearch(
                 replica.queries.ledger(symbol),
                 quantities,
-                pruned_count=replica.history(symbol).retained.pruned_count,
+                pruned_count=replica.history(
+                    replica.genesis._listed_symbol(symbol)
+                ).retained.pruned_count,
                 signed_ms=min(ms_at(result.order.time) for result in results),
             )
             for symbol, quantities in missing.items()
         ]
 
     def _sealed_market(self, symbol: str) -> MarketHistory:
-        """Return a market's history, with all sealed entries applied."""
+        """Return the history of a market or its family, with all sealed entries applied."""
         replica = self._peer.replica
-        history = replica.history(symbol)
+        history, _ = replica.queries.locate(symbol)
         # Many callers wait for one seal. Only the first has entries to apply, unless orders expire.
         if replica.has_work_before_tail or history.live.engine.is_timed:
-            return self._peer._current_replica(final=True).history(symbol)
+            return self._peer._current_replica(final=True).history(history.live.symbol)
         return history
 
 

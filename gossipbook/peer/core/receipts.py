@@ -6,6 +6,7 @@ from decimal import Decimal
 
 from gossipbook.book.commands import CommandId, OrderId, label_of
 from gossipbook.book.events import Fill, OrderState, OrderStatus
+from gossipbook.book.labels import suffix_in
 from gossipbook.book.payload import Instruction, Placement
 from gossipbook.genesis import Genesis
 from gossipbook.gossip.framework.interface import Submitted
@@ -122,7 +123,8 @@ def make_receipts(
     """Return a receipt for each command of one ``submit`` call."""
     receipts = []
     for index, instruction in enumerate(instructions, submitted.first_index):
-        symbol = genesis.revisions[instruction.market].symbol
+        market, label = genesis.revisions[instruction.market], instruction.label
+        symbol = market._symbol_with(suffix_in(label)) if label else market.symbol
         command_id = order_id = CommandId(symbol, author, submitted.seq, index)
         if not isinstance(instruction, Placement):
             order_id = CommandId(symbol, author, instruction.target_seq, instruction.target_index)

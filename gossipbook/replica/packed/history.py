@@ -111,7 +111,7 @@ class PackedHistory(MarketHistory):
         if self._packing is not None and not live.order.has_changed:
             return self._packing.position
         first, end = live.engine.first_position, live.engine.position
-        size = max(1, windows.per_resting * first, windows.per_kept * kept)
+        size = max(1, windows.per_resting * live.engine.initial_size, windows.per_kept * kept)
         if end - first < size + kept or live.order.has_changed:
             return None
         position = live.order.entry_start(end - kept)
@@ -182,25 +182,31 @@ class PackedHistory(MarketHistory):
     def retained(self) -> RetainedHistory:
         return self.reads
 
-    def as_update(self, read_trades: Mapping[Block, list[BareTrade]] | None = None) -> Update:
-        """As in the base class, but the packed events are built only if they are read.
+    def as_update(self, suffix: bytes = b"") -> Update:
+        return self.as_built_update({}, suffix) if suffix else self.as_unbuilt_update({})
+
+    def as_unbuilt_update(self, read_trades: Mapping[Block, list[BareTrade]]) -> Update:
+        """Like ``as_update``, but the packed events are built only if they are read.
         ``read_trades`` has the trades of some blocks.
         """
         segments, live = self.reads.intact_segments(), self.live
         later = *self.reads.events(self.segments.command_count, NEVER), *live.expired
         update = Update(live.symbol, 0, undone=(), events=later)
         if segments:
-            update._build_later(
-                PackedEvents(live.engine.market, segments, later, read_trades or {})
-            )
+            update._build_later(PackedEvents(live.engine.market, segments, later, read_trades))
         return update
 
-    def as_built_update(self, built: Mapping[Segment, list[Event]]) -> Update:
+    def as_built_update(self, built: Mapping[Segment, list[Event]], suffix: bytes = b"") -> Update:
         """Like ``as_update``, with all events. ``built`` is what ``build_events`` has made."""
-        events = self.reads.events_from(0, built)
-        return Update(self.live.symbol, 0, undone=(), events=(*events, *self.live.expired))
+        events = (
+            *self.reads.all_events(built, suffix),
+            *self._expiries_in(suffix, self.live.expired),
+        )
+        return Update(self.segments.market._symbol_with(suffix), 0, undone=(), events=events)
 
-    def build_events(self, built: dict[Segment, list[Event]]) -> Iterator[None]:
+    def build_events(
+        self, built: dict[Segment, list[Event]], suffix: bytes = b""
+    ) -> Iterator[None]:
         """Add the events of each segment that ``built`` lacks, and yield after each. This ends
         early if the segments are replaced meanwhile.
         """
@@ -210,14 +216,14 @@ class PackedHistory(MarketHistory):
                 return
             if segment not in built:
                 try:
-                    built[segment] = self.reads.events(segment.start, segment.end)
+                    built[segment] = self.reads.events_in(segment, suffix)
                 except CorruptHistory as error:
                     self.reads.repair(error)
                 yield
 
     def update_since(self, final_position: int) -> Update:
         start, expiries = unpack_position(final_position)
-        events = *self.reads.events_from(start, {}), *self.live.expired
+        events = *self.reads.events_from(start), *self.live.expired
         return Update(self.live.symbol, start, undone=(), events=events[expiries:])
 
     def totals_of(self, author: PeerId, *, final: bool) -> AuthorTotals:
@@ -232,8 +238,8 @@ class PackedHistory(MarketHistory):
     def _genesis_engine(self) -> MatchingEngine:
         return MatchingEngine(self.segments.market)
 
-    def final_book(self) -> Book:
-        return self._genesis_engine.book()
+    def final_book(self, suffix: bytes = b"") -> Book:
+        return self._genesis_engine.book(suffix)
 
     def final_status_of(self, key: Key) -> OrderStatus | None:
         return None
@@ -241,5 +247,5 @@ class PackedHistory(MarketHistory):
     def final_open_orders(self, author: PeerId) -> FinalOrders:
         return self._genesis_engine.final_orders(author, 0)
 
-    def _final_funds(self, author: PeerId) -> Funds | None:
-        return self._genesis_engine.available(author)
+    def _final_funds(self, author: PeerId, suffix: bytes) -> Funds | None:
+        return self._genesis_engine.available(author, suffix=suffix)

@@ -44,6 +44,7 @@ def _repairing[**P, T](
 class PackedReads(RetainedHistory):
     """The history of a market with these ``segments``, which a replay replaces."""
 
+    is_ever_pruned = False
     pruned_count = 0
 
     def __init__(self, live: MarketReplica, segments: Segments, repair: Repair) -> None:
@@ -60,14 +61,9 @@ class PackedReads(RetainedHistory):
         self._repair(self._live, error)
 
     @_repairing
-    def events_from(self, start: int, built: Mapping[Segment, list[Event]]) -> list[Event]:
-        """Return the events of the commands from this index on. ``built`` has those of some
-        segments that lie wholly after it.
-        """
-        events: list[Event] = []
-        for segment in self.segments.all:
-            events += built.get(segment) or self.events(max(start, segment.start), segment.end)
-        return events + self.events(max(start, self.segments.command_count), NEVER)
+    def events_from(self, start: int) -> list[Event]:
+        """Return the events of the commands from this index on."""
+        return self.events(start, NEVER)
 
     def events(self, start: int, end: int) -> list[Event]:
         """Return the events of the commands in ``range(start, end)``. Raises CorruptHistory."""
@@ -78,6 +74,24 @@ class PackedReads(RetainedHistory):
                 break
             events += _events_in(segment.decode(self.segments.market), start, end)
         return events + _events_in(self._live.engine, start, end)
+
+    def events_in(self, segment: Segment, suffix: bytes) -> list[Event]:
+        """Return a segment's events, or those in one market of a family. Raises CorruptHistory."""
+        if not suffix:
+            return self.events(segment.start, segment.end)
+        events: list[Event] = []
+        for block in reversed(segment.blocks_in(suffix)):
+            events += events_of(decode_blocks([block], self.segments.market), 0, suffix=suffix)
+        return events
+
+    @_repairing
+    def all_events(self, built: Mapping[Segment, list[Event]], suffix: bytes) -> list[Event]:
+        """Return the events of all commands. ``built`` has the ``events_in`` some segments."""
+        events: list[Event] = []
+        for segment in self.segments.all:
+            events += built[segment] if segment in built else self.events_in(segment, suffix)
+        engine = self._live.engine
+        return events + events_of(engine, engine.first_position, suffix=suffix)
 
     @_repairing
     def intact_segments(self) -> tuple[Segment, ...]:
@@ -140,6 +154,11 @@ class PackedReads(RetainedHistory):
                     return
                 yield decoded(block, self.segments.market)
 
+    def _parts_in(self, suffix: bytes) -> Iterator[Reports]:
+        for segment in reversed(self.segments.all):
+            for block in segment.blocks_in(suffix):
+                yield decoded(block, self.segments.market)
+
     def _traded_in(self, author: PeerId) -> Iterator[Segment]:
         return (visit.segment for visit in self.segments.visits_of(author) if visit.has_traded)
 
@@ -151,15 +170,15 @@ class PackedReads(RetainedHistory):
 
     @_repairing
     def closed_by(
-        self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int
+        self, author: PeerId, last: int | None, *, now_ms: int, final_ms: int, suffix: bytes
     ) -> list[OrderStatus]:
-        found = self._live.engine.closed_by(author, last, now_ms, final_ms)
+        found = self._live.engine.closed_by(author, last, now_ms, final_ms, suffix)
         market = self.segments.market
         for segment, _ in self.segments.visits_of(author):
             end = time_at(hlc_milliseconds(segment.last_key[0]))
             if last is not None and sum([order.time > end for order in found]) >= last:
                 break  # all orders of this and earlier segments are older
-            for of_log in segment.closed_orders(author):
+            for of_log in segment.closed_orders(author, suffix):
                 found += [status_of_closed(market, *order) for order in islice(of_log, last)]
         return found
 

@@ -111,7 +111,7 @@ def test_earlier_book_computes_its_root_from_its_own_copy():
     book, root = engine.book(), engine.digest().root
     engine.apply((ANN, 999, 0), order(BUY, 1, b"new"), START_MS + 60)
     assert book.root == root and pickle.loads(pickle.dumps(book)) == book
-    with pytest.raises(UsageError, match="has no prices"):
+    with pytest.raises(UsageError, match="so it has no prices"):
         str(book)
 
 
@@ -121,7 +121,8 @@ def test_root_and_snapshot_do_not_depend_on_the_salt():
         "from gossipbook.book.matching import *\n"
         "engine = MatchingEngine(Market('*', family=True))\n"
         "for n in range(50):\n"
-        "    engine.apply((b'A' * 32, n, 0), Placement(0, 0, 1 + n % 3, 1, 0, label=b'%d' % (n % 9)))\n"
+        "    order = Placement(0, 0, 1 + n % 3, 1, 0, label=b'%d' % (n % 9))\n"
+        "    engine.apply((b'A' * 32, n, 0), order)\n"
         "print(engine.digest().root, engine.snapshot())"
     )
     first, second = [run_python("-c", program, PYTHONHASHSEED=seed).stdout for seed in "12"]

@@ -18,7 +18,7 @@ CPU = Market("CPU/*", every=15 * MINUTE, ahead=4)
 def test_starred_symbol_without_the_flag_keeps_its_network_id():
     genesis = Genesis("old", [Market("OLD/*"), Market("TEA/green")])
     assert genesis.network_id.hex().startswith("bad6b9e95a88d8ee990d7295fe7d2f85")
-    with pytest.raises(UnknownMarket, match="OLD/\\* is one market, unless .* family=True"):
+    with pytest.raises(UnknownMarket, match=r"OLD/\* is one market, unless .* family=True"):
         genesis.market("OLD/x")
 
 

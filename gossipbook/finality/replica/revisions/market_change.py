@@ -94,7 +94,8 @@ class MarketChange:
         funds: dict[Any, Funds] = {} if _ALL_FUNDS in self.values else dict(market.funds or {})
         funds |= {term: value for term, value in self.values.items() if _is_row(term)}
         funds = {key: amounts for key, amounts in funds.items() if amounts is not None}
-        return Market(market.symbol, **fields)._with_funds(funds or None, like=market)
+        changed = Market(market.symbol, **fields)._in_family_of(market)
+        return changed._with_funds(funds or None, like=market)
 
     def as_listing(self, market: Market) -> ListMarket:
         """Return a listing that makes this change to ``market``, and states as little else as
