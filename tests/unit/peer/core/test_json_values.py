@@ -35,9 +35,11 @@ NOON, AT_NOON = datetime(2026, 1, 31, 12, tzinfo=UTC), "2026-01-31T12:00:00.000+
 TEA = gb.Market("TEA", tick_size="0.01")
 GENESIS = gb.Genesis("shop", [TEA], {"ann": ANN}, witnesses=[ANN])
 
-TRADE = gb.Trade(OFFER, OFFER, BID, PRICE, TWO, "sell", "TEA", None, NOON, final=True)
-FILL = gb.Fill(BID, "buy", PRICE, TWO, PRICE, NOON)
-STATUS = gb.OrderStatus(BID, "open", "buy", PRICE, THREE, Decimal(1), TWO, None, NOON)
+TRADE = gb.Trade(
+    OFFER, OFFER, BID, PRICE, TWO, "sell", "TEA", None, NOON, final=True, maker_ref="job-17"
+)
+FILL = gb.Fill(BID, "buy", PRICE, TWO, PRICE, NOON, None, TRADE.id, BOB, "job-17", None)
+STATUS = gb.OrderStatus(BID, "open", "buy", PRICE, THREE, Decimal(1), TWO, None, NOON, ref="job-17")
 RECEIPT = gb.Receipt(BID, BID, b"\x01\x02", int)
 POSITION = market_data.Position(TWO, Decimal(0), Decimal("19.00"), Decimal(0))
 REJECTED = gb.Rejected(BID, "expired")
@@ -58,10 +60,13 @@ TRADE_FORM = {
     "taker_limit": None,
     "taker_expires": None,
     "maker_expires": None,
+    "taker_ref": None,
+    "maker_ref": "job-17",
 }
-FILL_FORM = BIDDING | {"limit": "9.50", "time": AT_NOON, "market": "TEA"}
+JOB = BIDDING | {"ref": "job-17", "time": AT_NOON, "market": "TEA"}
+FILL_FORM = JOB | {"limit": "9.50", "trade_id": TRADE.id, "counterparty": B, "other_ref": None}
 OPEN = {"state": "open", "remaining": "1", "filled": "2", "reason": None}
-STATUS_FORM = BIDDING | OPEN | {"quantity": "3", "time": AT_NOON, "final": False, "market": "TEA"}
+STATUS_FORM = JOB | OPEN | {"quantity": "3", "final": False}
 RECEIPT_FORM = {"command_id": BID_ID, "order_id": BID_ID, "entry_id": "0102"}
 POSITION_FORM = {
     "bought": "2",
@@ -84,7 +89,12 @@ TEA_FORM = {
     "closes": None,
     "max_open_orders": None,
     "patient": False,
+    "family": False,
+    "every": None,
+    "ahead": None,
+    "offset": None,
 }
+DAYS = gb.Market("TEA/*", "0.01", every=timedelta(days=1), ahead=7, offset=timedelta(hours=12))
 
 FORMS: list[tuple[object, object]] = [
     (BID, BID_ID),
@@ -100,7 +110,7 @@ FORMS: list[tuple[object, object]] = [
         | OPEN
         | {"average_price": "9.50"},
     ),
-    (gb.BookOrder(BID, "buy", PRICE, TWO), BIDDING),
+    (gb.BookOrder(BID, "buy", PRICE, TWO), BIDDING | {"ref": None}),
     (gb.PriceLevel(PRICE, TWO, 1), {"price": "9.50", "quantity": "2", "orders": 1}),
     (gb.Carried(BID, "buy", PRICE, TWO), BIDDING | {"type": "Carried", "command_id": BID_ID}),
     (
@@ -128,6 +138,11 @@ FORMS: list[tuple[object, object]] = [
                 {"peer_id": A, "quantity": "5", "cash": "1.50"},
             ]
         },
+    ),
+    (
+        DAYS,
+        TEA_FORM
+        | {"symbol": "TEA/*", "family": True, "every": 86_400.0, "ahead": 7, "offset": 43_200.0},
     ),
     (
         GENESIS,
@@ -173,13 +188,13 @@ KEYS = {
     "novel_bytes duplicate_entries duplicate_bytes refused_messages "
     "throttled_requests fetch_timeouts bisections audits divergences "
     "links_lost",
-    "LimitOrder": "type market side price quantity time_in_force post_only expires",
+    "LimitOrder": "type market side price quantity time_in_force post_only expires ref",
     "LinkStatus": "peer_id address dialled since_s phi round_trip_s clock_offset_s entries_ahead "
     "entries_behind queued_bytes book_equal via",
     "ListMarket": "type market clear if_absent",
     "Listing": "market approved_by missing",
     "ListingOverruled": "type market reason",
-    "MarketOrder": "type market side quantity",
+    "MarketOrder": "type market side quantity ref",
     "MembersChanged": "type members witnesses",
     "Name": "type key name",
     "NetworkContinued": "type genesis",
@@ -243,7 +258,7 @@ def test_book_has_its_levels_orders_and_root() -> None:
         "market": "TEA",
         "bids": [{"price": "9.50", "quantity": "2", "orders": 1}],
         "asks": [],
-        "orders": [BIDDING | {"order_id": f"TEA/{peer.peer_id.hex()}/0/0"}],
+        "orders": [BIDDING | {"order_id": f"TEA/{peer.peer_id.hex()}/0/0", "ref": None}],
         "root": peer.book("TEA").root.hex(),
     }
 
@@ -278,6 +293,16 @@ def test_keys_that_the_http_api_shares_have_the_same_values() -> None:
     assert served.items() - checked(TRADE).items() == {("own_side", "buy")}
     assert json_fields.pick(STATUS, *json_fields.ORDER_FIELDS).items() <= checked(STATUS).items()
     assert json_fields.pick(POSITION, *json_fields.POSITION_FIELDS) == checked(POSITION)
+
+
+def test_only_a_family_has_the_fields_of_one() -> None:
+    sizes = {"market": "TEA/*", "tick_size": "0.01", "lot_size": "1"}
+    slots = {"family": True, "every_s": 86_400, "ahead": 7, "offset_s": 43_200}
+    items = gb.Market("TEA/*", "0.01", family=True)
+    assert json_fields.market_fields(gb.Market("TEA/*", "0.01")) == sizes
+    assert json_fields.market_fields(items) == sizes | {"family": True}
+    assert json_fields.market_fields(DAYS) == sizes | slots
+    assert json_fields.terms_fields(DAYS) == dict.fromkeys(["funds", "opens", "closes"]) | slots
 
 
 class Colour(StrEnum):
