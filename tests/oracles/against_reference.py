@@ -3,6 +3,7 @@
 from collections import Counter
 from decimal import MAX_PREC, localcontext
 
+from reference.matching import NaiveMarket
 from reference.replay import Replay, replay_of
 
 import gossipbook as gb
@@ -80,10 +81,22 @@ def check_books(peer: PeerView, replay: Replay) -> None:
         ]
         assert orders == naive.orders(), f"{where}: wrong book"
         assert book.root == naive.root(), f"{where}: wrong root"
+        refs = [naive.refs[order.order_id[1:]] for order in book.orders]
+        assert [order.ref for order in book.orders] == refs, f"{where}: wrong references"
         assert _retains(peer, peer.trades(symbol), naive.all_trades()), f"{where}: wrong trades"
         kinds = [(record.command_id, type(record.outcome)) for record in peer.commands(symbol)]
         expected = [(outcome.command_id, type(outcome)) for outcome, *_ in naive.events]
         assert _retains(peer, kinds, expected), f"{where}: wrong commands"
+        for inner, trades in _by_symbol(naive, naive.all_trades()).items():
+            assert _retains(peer, peer.trades(inner), trades), f"{peer}, {inner}: wrong trades"
+
+
+def _by_symbol(naive: NaiveMarket, trades: list[gb.Trade]) -> dict[str, list[gb.Trade]]:
+    """Return the trades of each market of a family that a command has named."""
+    grouped = {symbol: [] for symbol in naive.symbols.values()}
+    for trade in trades if grouped else ():
+        grouped[trade.market].append(trade)
+    return grouped
 
 
 def check_outcomes(peer: PeerView, replay: Replay) -> None:
@@ -124,9 +137,23 @@ def missing_blocks(peer: SimulatedPeer) -> list[Reference]:
 def check_positions(peer: PeerView, replay: Replay) -> None:
     for symbol, naive in replay.items():
         trades = naive.all_trades()
-        _check_positions(peer, symbol, trades, final=False)
-        if peer.genesis.witnesses:
-            _check_positions(peer, symbol, trades[: naive.final_count], final=True)
+        if naive.market.every or not naive.market.family:  # different items have no sum
+            _check_positions(peer, symbol, trades, final=False)
+            if peer.genesis.witnesses:
+                _check_positions(peer, symbol, trades[: naive.final_count], final=True)
+        if not peer.genesis.witnesses:
+            for inner, own_trades in _by_symbol(naive, trades).items():
+                _check_positions(peer, inner, own_trades, final=False)
+        _check_slot_accounts(peer, naive)
+
+
+def _check_slot_accounts(peer: PeerView, naive: NaiveMarket) -> None:
+    engine = peer.replica.market(naive.market.symbol).engine
+    for slot, rows in naive.slot_totals().items():
+        for author, totals in rows.items():
+            actual = engine.totals_in(slot, author), engine.available(author, 0, slot)
+            expected = totals, naive.available(author, slot=slot)
+            assert actual == expected, f"{peer}, {slot}: wrong account"
 
 
 def _check_positions(peer: PeerView, symbol: str, trades: list[gb.Trade], *, final: bool) -> None:
@@ -185,6 +212,10 @@ def check_own_orders(peer: SimulatedPeer, replay: Replay, *, known_from: int = 0
                 allowed.append(("cancelled", "expired"))  # a small correction revives no order
             is_right = (status.state, status.reason) in allowed and status.filled == expected.filled
             is_right = is_right or _is_filled_after_final_expiry(peer, status, expected)
+            is_right = is_right and (status.order_id, status.ref) == (
+                expected.order_id,
+                expected.ref,
+            )
             assert is_right, f"{peer} reports {status}, expected {expected}"
 
 

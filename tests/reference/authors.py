@@ -7,8 +7,9 @@ from collections.abc import Iterable, Sequence
 
 from reference.keys import NaiveKeys
 
+from gossipbook.book.annotated import EntryCommands
 from gossipbook.book.order_types import GTC
-from gossipbook.book.payload import BUY, SELL, Instruction, Placement, encode_payload
+from gossipbook.book.payload import BUY, SELL, Instruction, Placement
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import Keypair
 from gossipbook.log.entry import KIND_COMMANDS, NO_ENTRY, Dependency, Entry, EntryId, sign_entry
@@ -56,7 +57,8 @@ class TestAuthor:
     ) -> Entry:
         if payload is None:
             commands = instructions or [buy(1)]
-            payload = encode_payload(commands, [client_id] * len(commands))
+            needed_kind, payload = EntryCommands(commands, [client_id] * len(commands)).encode()
+            kind = kind or needed_kind
         entry = sign_entry(
             self.keypair,
             log=self.author,

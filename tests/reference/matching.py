@@ -8,6 +8,7 @@ Balances are never stored. They are recomputed from the trades and the book on d
 fractions that do not depend on the market's units.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -16,6 +17,7 @@ from struct import pack
 from typing import NamedTuple
 
 from blake3 import blake3
+from reference.families import close_ms_of, is_slot_open, kept_count, split_label, symbol_in
 from reference.merkle import naive_root
 
 from gossipbook.book.commands import CommandId
@@ -48,6 +50,7 @@ class NaiveOrder:
     ticket: int
     post_only: bool
     expires_ms: int
+    suffix: bytes = b""
 
 
 class Amounts(NamedTuple):
@@ -69,6 +72,16 @@ class Transfer(NamedTuple):
     giver: bytes
     receiver: bytes
     amounts: Amounts
+
+
+class SlotFill(NamedTuple):
+    """One side of a trade in a slot with funds."""
+
+    slot: bytes
+    author: bytes
+    side: str
+    price: int
+    lots: int
 
 
 class Call(NamedTuple):
@@ -110,6 +123,9 @@ class NaiveMarket:
         self.draws_on: dict[bytes, bytes] = {}  # by replacement key: whose endowment it has
         self.calls: list[tuple[Key, Call, Key | None]] = []  # with the order that each has reached
         self.originals: dict[Key, Key] = {}  # of the orders that were rejected as repeats
+        self.symbols: dict[Key, str] = {}  # of the commands that name a market of a family
+        self.refs: dict[Key, str | None] = {}
+        self.slot_fills: list[SlotFill] = []  # since the family has had funds
 
     def prune(self) -> None:
         """Drop the statuses of closed orders, as a checkpoint does."""
@@ -129,6 +145,7 @@ class NaiveMarket:
         self.key, self.now, self.time = key, [], EPOCH + timedelta(milliseconds=time_ms)
         self.now_ms = max(time_ms, not_before_ms)
         self.commands += 1
+        self._read_label(key, instruction.label)
         due = [order for order in self.resting if self._has_expired(order.expires_ms)]
         for order in sorted(due, key=lambda order: (order.expires_ms, order.key)):
             self.resting.remove(order)
@@ -142,7 +159,7 @@ class NaiveMarket:
             self._refuse(key, instruction, "repeated")
             if isinstance(instruction, Placement):
                 self.originals[key] = original
-        elif self._is_closed():
+        elif self._is_closed() or (self.market.family and not self._is_taken(instruction)):
             self._refuse(key, instruction, "market-closed")
         elif awaits_halt(self.market) and instruction.expires_ms:
             self._refuse(key, instruction, "expired")
@@ -156,6 +173,47 @@ class NaiveMarket:
 
     def _has_expired(self, expires_ms: int) -> bool:
         return 0 < expires_ms <= self.now_ms
+
+    # Families.
+
+    def _read_label(self, key: Key, label: bytes) -> None:
+        suffix, self.refs[key] = split_label(label)
+        self.suffix = suffix if self.market.family else b""
+        if symbol := symbol_in(self.market, suffix):
+            self.symbols[key] = symbol
+
+    def _is_taken(self, command: Placement | Replacement) -> bool:
+        """Return whether the family has the command's market, and that market takes it now."""
+        if self.key not in self.symbols:
+            return False
+        if not self.market.every:
+            return True
+        close_ms = close_ms_of(self.market, self.suffix)
+        if not is_slot_open(self.market, close_ms, self.now_ms) or not self.keeps(self.suffix):
+            return False
+        if isinstance(command, Replacement):
+            return command.expires_ms <= close_ms
+        can_rest = command.price > 0 and command.order_type in (0, 3)
+        return not can_rest or 0 < command.expires_ms <= close_ms
+
+    def keeps(self, slot: bytes) -> bool:
+        """Return whether too few later slots have a trade to push out this one's accounts."""
+        later = {fill.slot for fill in self.slot_fills if fill.slot > slot}
+        return len(later) < kept_count(self.market)
+
+    def slot_totals(self) -> dict[bytes, dict[bytes, tuple[int, ...]]]:
+        """Return each author's lots bought, lots sold, cash spent and cash received in each kept
+        slot, oldest first.
+        """
+        totals = {}
+        for slot in filter(self.keeps, sorted({fill.slot for fill in self.slot_fills})):
+            rows = {}
+            for fill in [fill for fill in self.slot_fills if fill.slot == slot]:
+                row = rows.setdefault(fill.author, [0] * 4)
+                row[0 if fill.side == "buy" else 1] += fill.lots
+                row[2 if fill.side == "buy" else 3] += fill.lots * fill.price
+            totals[slot] = {author: tuple(row) for author, row in rows.items()}
+        return totals
 
     # Repeats.
 
@@ -207,14 +265,23 @@ class NaiveMarket:
 
     # Funds.
 
-    def available(self, author: bytes, at_ms: int = 0) -> Amounts | None:
-        """Return the funds not reserved by orders that are still open at ``at_ms``."""
-        return None if self.market.funds is None else self._unreserved(author, self.market, at_ms)
+    def available(self, author: bytes, at_ms: int = 0, slot: bytes = b"") -> Amounts | None:
+        """Return the funds not reserved by orders that are still open at ``at_ms``. In a family,
+        they are those in one ``slot``, or without it those with which each slot begins.
+        """
+        if self.market.funds is None:
+            return None
+        return self._unreserved(author, self.market, at_ms, slot)
 
-    def _unreserved(self, author: bytes, terms: Market, at_ms: int) -> Amounts:
+    def _unreserved(self, author: bytes, terms: Market, at_ms: int, slot: bytes = b"") -> Amounts:
         left = self._endowment(author, terms).plus(*self.gained(author))
+        for fill in self.slot_fills:
+            if (fill.slot, fill.author) == (slot, author):
+                bought = fill.lots if fill.side == "buy" else -fill.lots
+                left = left.plus(self.size(bought), -self._value(fill.price, bought))
         for order in self.resting:
-            if order.key[0] == author and not 0 < order.expires_ms <= at_ms:
+            is_own = (order.suffix, order.key[0]) == (slot, author)
+            if is_own and not 0 < order.expires_ms <= at_ms:
                 left = left.minus(*self._reserved_by(order))
         return left
 
@@ -259,14 +326,14 @@ class NaiveMarket:
         needed = self._reserved_by(order)
         if instead_of is not None:
             needed = needed.minus(*self._reserved_by(instead_of))
-        pairs = zip(needed, self.available(order.key[0]), strict=True)
+        pairs = zip(needed, self.available(order.key[0], slot=order.suffix), strict=True)
         return all(need <= 0 or need <= left for need, left in pairs)
 
     # Changes between commands, each at a checkpoint.
 
     def would_overdraw(self, market: Market, at_ms: int = 0) -> bool:
         """Return whether any author would be overdrawn under this market's funds."""
-        if market.funds is None:
+        if market.funds is None or market.every:
             return False
         authors = {order.key[0] for order in self.resting}
         authors |= {author for transfer in self.transfers for author in transfer[:2]}
@@ -284,6 +351,7 @@ class NaiveMarket:
         self.market = market
         if market.funds is None:
             self.transfers, self.retired, self.draws_on = [], set(), {}
+            self.slot_fills = []
         for order in self.resting if moves_close else ():
             order.expires_ms = self._until_close(order.expires_ms, seal_ms)
             self._open(order)
@@ -306,6 +374,9 @@ class NaiveMarket:
         else:
             self.transfers.append(Transfer(ISSUER, new, self._endowment(old, self.market)))
         self.retired.add(old)
+        self.slot_fills = [
+            fill._replace(author=new) if fill.author == old else fill for fill in self.slot_fills
+        ]
 
     # Commands.
 
@@ -315,7 +386,7 @@ class NaiveMarket:
             self.statuses[key] = OrderStatus(
                 self.id(key), "rejected", ["buy", "sell"][command.side], self.price(command.price),
                 self.size(command.quantity), self.size(0), self.size(0), reason, self.time,
-                self.expiry(command.expires_ms),
+                self.expiry(command.expires_ms), ref=self.refs[key],
             )  # fmt: skip
 
     def _place(self, key: Key, placement: Placement) -> None:
@@ -323,10 +394,13 @@ class NaiveMarket:
         side = ["buy", "sell"][side_code]
         if price > 0 and time_in_force in (0, 3):
             expires_ms = self._until_close(expires_ms)
-        order = NaiveOrder(key, side, price, quantity, quantity, -1, time_in_force == 3, expires_ms)
+        order = NaiveOrder(
+            key, side, price, quantity, quantity, -1, time_in_force == 3, expires_ms, self.suffix
+        )
         self.statuses[key] = OrderStatus(
             self.id(key), "open", side, self.price(price), self.size(quantity),
             self.size(quantity), self.size(0), None, self.time, self.expiry(placement.expires_ms),
+            ref=self.refs[key],
         )  # fmt: skip
         cap = self.market.max_open_orders
         is_full = cap and sum(resting.key[0] == key[0] for resting in self.resting) >= cap
@@ -429,7 +503,9 @@ class NaiveMarket:
             self._reject("already-cancelled")
         else:
             [order] = [order for order in self.resting if order.key == target]
-            return order
+            if order.suffix == self.suffix:
+                return order
+            self._reject("unknown-order")
         return None
 
     # Trading.
@@ -443,6 +519,7 @@ class NaiveMarket:
             order
             for order in self.resting
             if order.side != taker.side
+            and order.suffix == taker.suffix
             and (
                 taker.price == 0
                 or (taker.side == "buy" and order.price <= taker.price)
@@ -481,12 +558,18 @@ class NaiveMarket:
             lots = min(taker.remaining, maker.remaining)
             trade = Trade(
                 self.id(self.key), self.id(taker.key), self.id(maker.key),
-                self.price(maker.price), self.size(lots), taker.side, self.market.symbol,
+                self.price(maker.price), self.size(lots), taker.side, self.id(maker.key).market,
                 self.price(taker.price), self.time, self.expiry(taker.expires_ms),
                 self.expiry(maker.expires_ms),
+                taker_ref=self.refs[taker.key], maker_ref=self.refs[maker.key],
             )  # fmt: skip
             self.now.append(trade)
-            if self.market.funds is not None:
+            if self.market.funds is not None and self.market.every:
+                self.slot_fills += [
+                    SlotFill(order.suffix, order.key[0], order.side, maker.price, lots)
+                    for order in (taker, maker)
+                ]
+            elif self.market.funds is not None:
                 buyer, seller = (taker, maker) if taker.side == "buy" else (maker, taker)
                 moved = Amounts(Fraction(trade.quantity), -self._value(maker.price, lots))
                 self.transfers.append(Transfer(seller.key[0], buyer.key[0], moved))
@@ -545,7 +628,7 @@ class NaiveMarket:
     # Conversions and queries.
 
     def id(self, key: Key) -> CommandId:
-        return CommandId(self.market.symbol, *key)
+        return CommandId(self.symbols.get(key, self.market.symbol), *key)
 
     def price(self, ticks: int) -> Decimal | None:
         return ticks * self.market.tick_size if ticks else None
@@ -562,29 +645,43 @@ class NaiveMarket:
         return (*counts, self.lots, self.notional, self.cancelled)
 
     def orders(self) -> list[tuple[CommandId, str, Decimal, Decimal]]:
-        """Return the bids and then the asks, each in price-time priority."""
+        """Return the bids and then the asks, each by descending suffix and price-time priority."""
+        by_priority = sorted(self.resting, key=self._priority)
         return [
             (self.id(order.key), order.side, self.price(order.price), self.size(order.remaining))
             for side in ("buy", "sell")
-            for order in sorted(self.resting, key=self._priority)
+            for order in sorted(by_priority, key=lambda order: order.suffix, reverse=True)
             if order.side == side
         ]
 
     def root(self) -> bytes:
         parts = [self.market.symbol.encode()]
         for side in ("buy", "sell"):
-            leaves = {}
-            for price in {order.price for order in self.resting if order.side == side}:
-                queue = [o for o in self.resting if o.side == side and o.price == price]
+            leaves, orders = {}, [order for order in self.resting if order.side == side]
+            for suffix, price in {(order.suffix, order.price) for order in orders}:
+                queue = [o for o in orders if (o.suffix, o.price) == (suffix, price)]
                 queue.sort(key=lambda order: order.ticket)
-                leaves[pack(">Q", price)] = _level_digest(price, queue)
+                key = pack(">Q", price)
+                if self.market.family:
+                    key = _hash("gossipbook/1 family level", key, suffix)
+                leaves[key] = _level_digest(price, queue)
             parts.append(naive_root(leaves))
         parts.append(pack(">QQQ", self.commands, self.trades, self.rejections))
         parts.append(self.lots.to_bytes(16, "big") + self.notional.to_bytes(32, "big"))
         parts.append(self.cancelled.to_bytes(16, "big"))
         codes = bytes(_outcome_code(events[0]) for events in self.events[self.counted_from :])
         parts.append(_hash("gossipbook/1 outcomes", codes))
-        return _hash("gossipbook/1 market", *parts, naive_root(self._account_leaves()))
+        parts.append(naive_root(self._account_leaves()))
+        if self.market.every and self.market.funds:
+            parts.append(self._slots_hash())
+        return _hash("gossipbook/1 market", *parts)
+
+    def _slots_hash(self) -> bytes:
+        parts = []
+        for slot, rows in self.slot_totals().items():
+            leaves = {author: _account_digest(row) for author, row in rows.items()}
+            parts += slot, naive_root(leaves)
+        return _hash("gossipbook/1 slots", *parts)
 
     def _account_leaves(self) -> dict[bytes, bytes]:
         tick, lot = Fraction(self.market.tick_size), Fraction(self.market.lot_size)
@@ -608,10 +705,7 @@ class NaiveMarket:
         rows = {author: row for author, row in rows.items() if row != default}
         if self.market.funds:
             rows[ZERO_KEY] = default
-        return {
-            author: _hash("gossipbook/1 account", *[n.to_bytes(32, signed=True) for n in row])
-            for author, row in rows.items()
-        }
+        return {author: _account_digest(row) for author, row in rows.items()}
 
 
 REJECTIONS = [
@@ -635,6 +729,10 @@ def _outcome_code(event: Event) -> int:
         case Replaced():
             return 2 if event.kept_place else 3
     return 0
+
+
+def _account_digest(amounts: Iterable[int]) -> bytes:
+    return _hash("gossipbook/1 account", *[amount.to_bytes(32, signed=True) for amount in amounts])
 
 
 def _level_digest(price: int, queue: list[NaiveOrder]) -> bytes:

@@ -2,14 +2,39 @@
 
 from dataclasses import replace
 
+from reference.families import close_ms_of
 from reference.matching import random_commands
 
 from gossipbook.book.labels import label_for, suffix_in
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import Cancellation, Placement, with_expiry_capped
+from gossipbook.genesis import time_at
 from gossipbook.randomness import SeededRandom
 
 START_MS = 1_800_000_000_000
+ITEMS = b"a", b"aa", b"~" * 27
+STRAY_SUFFIXES = b"", b"a", b"x" * 28, b"x" * 32, b"2026-01-01T00:00:01", b"2027-02-30T00:00"
+REFS = None, None, "job", " ä ", "y" * 128
+
+
+def draw_labelled(random, market, command, time_ms, *, target=None):
+    """Return a command with a label for this market, drawn with a ``random.Random``. Most are as
+    the signer makes them. Some name no market, or another than that of the command ``target``, or a
+    slot that is not open, or outlast their slot.
+    """
+    suffixes = ITEMS if market.family else [b""]
+    if market.every:
+        periods = [-1, *[*range(market.ahead)] * 8, market.ahead]
+        suffixes = [market.slot(time_at(time_ms), random.choice(periods)).split("/")[-1].encode()]
+    suffix = random.choice(STRAY_SUFFIXES if random.random() < 0.05 else suffixes)
+    if target is not None and random.random() < 0.85:
+        suffix = suffix_in(target.label)
+    ref = random.choice(REFS) if isinstance(command, Placement) else None
+    command = command._replace(label=label_for(suffix, ref))
+    close_ms = market.every and close_ms_of(market, suffix)
+    if not close_ms or isinstance(command, Cancellation) or random.random() < 0.05:
+        return command
+    return with_expiry_capped(command, close_ms + random.choice([*[0] * 15, 1]))
 
 
 def labelled_stream(seed, count, suffixes_at, *, step_ms=1, family=None):
