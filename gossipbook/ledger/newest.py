@@ -51,7 +51,7 @@ class Search:
         volume: Fraction | None = None,
         earlier: Newest | None = None,
     ) -> None:
-        self._anchors = snapshot.anchors
+        self._snapshot = snapshot
         self._count = count
         self._keys = keys
         self._unseen_volume = volume
@@ -87,9 +87,12 @@ class Search:
             if not self._stack or self._stack[-1].span.end < self._first:
                 break
             part = self._stack[-1]
-            if isinstance(part, Reference):
+            if isinstance(part, Segment):
+                self._read(Rows.decode(part.rows))
+            elif self._snapshot.may_concern(part.span):
                 return part
-            self._read(Rows.decode(part.rows))
+            else:
+                self._first = max(part.span.first, self._earlier_end)
         return None
 
     def supply(self, data: bytes | None) -> None:
@@ -98,7 +101,7 @@ class Search:
         assert isinstance(reference, Reference), "advance() has not requested a block"
         span = reference.span
         if data is None:
-            self._stack += anchors_within(self._anchors, reference)
+            self._stack += anchors_within(self._snapshot.anchors, reference)
             return
         children, rows = decode_block(data)
         own = span._replace(first=children[-1].span.end) if children else span
@@ -108,11 +111,15 @@ class Search:
     def _wants_more(self) -> bool:
         return len(self._found) < self._count and self._unseen_volume != 0
 
+    @property
+    def _earlier_end(self) -> int:
+        return self._earlier.end if self._earlier else 0
+
     def _read(self, rows: Rows) -> None:
         """Search these rows, down to the range that the earlier search has covered."""
-        first = max(rows.first, self._earlier.end if self._earlier else 0)
-        chosen = {place for key in self._keys for place in rows.places_of(key)}
-        for place in sorted(chosen if self._keys else range(rows.count), reverse=True):
+        first = max(rows.first, self._earlier_end)
+        chosen = self._snapshot.places(rows, self._keys)
+        for place in sorted(range(rows.count) if chosen is None else chosen, reverse=True):
             if first <= rows.first + place < self._first:
                 self._add(rows.first + place, rows.trade(place))
                 if not self._wants_more:

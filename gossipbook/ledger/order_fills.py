@@ -32,7 +32,7 @@ class FillSearch:
         pruned_count: int,
         signed_ms: int,
     ) -> None:
-        self._anchors = snapshot.anchors
+        self._snapshot = snapshot
         self._stack = list(snapshot.roots)
         self._missing = dict(missing)
         self._pruned_count = pruned_count
@@ -48,7 +48,9 @@ class FillSearch:
         """Return the next block that the caller must ``supply``; None once the search is over."""
         while self._missing and self._stack:
             # After a gap, the fills may never add up. Only then do clocks bound the walk.
-            if not self._has_gap or self._stack[-1].span.latest_ms >= self._signed_ms:
+            span = self._stack[-1].span
+            is_recent = not self._has_gap or span.latest_ms >= self._signed_ms
+            if is_recent and self._snapshot.may_concern(span):
                 return self._stack[-1]
             self._stack.pop()
         return None
@@ -58,7 +60,7 @@ class FillSearch:
         reference = self._stack.pop()
         if data is None:
             self._has_gap = True
-            self._stack += anchors_within(self._anchors, reference)
+            self._stack += anchors_within(self._snapshot.anchors, reference)
             return
         children, rows = decode_block(data)
         self._stack += children

@@ -17,7 +17,7 @@ def with_patience(snapshot: bytes, old: Market, new: Market, *, sealed_ms: int) 
     """Prepare the encoded state of the market ``old`` for the patience of ``new``, at the time of
     the last seal. Raises UsageError if ``new`` may not follow ``old``.
     """
-    if old.patient or not new.patient:
+    if old.patient or old.family or not new.patient:
         if refusal := old._why_not_revisable_to(new):
             raise UsageError(refusal)
         return snapshot

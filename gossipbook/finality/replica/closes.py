@@ -13,6 +13,8 @@ round, unless it also sets the opening to that close or later.
 A halt is a close that has always passed; its round ends with its seal. Checkpoints do not record
 when a revision took effect. So after a state sync, only the closes count that had passed at the
 last look. A patient market has no close but its halt.
+
+One market of a family follows the family's revisions. A slot ends at its own close at the latest.
 """
 
 from typing import NamedTuple
@@ -45,7 +47,7 @@ class CloseWatch:
         self._next_revision = len(replica.genesis.revisions)
         self._sealed_ms = replica.sealed.time_ms  # at the last look
         self._opens_ms = self._closes_ms = 0
-        if replica.genesis.lists(symbol):
+        if replica.genesis._knows(symbol):
             market = replica.genesis.market(symbol)
             self._opens_ms, self._closes_ms = market.opens_ms, market._deadline_ms
         self._end = _End(self._closes_ms, self._closes_ms)  # of the latest revision's round
@@ -77,8 +79,7 @@ class CloseWatch:
     def _follow_revisions(self) -> None:
         revisions, sealed = self._replica.genesis.revisions, self._replica.sealed
         for number in range(self._next_revision, len(revisions)):
-            revision = revisions[number]
-            if revision.symbol != self._symbol:
+            if (revision := revisions[number]._market_for(self._symbol)) is None:
                 continue
             self._opens_ms = revision.opens_ms
             if revision._deadline_ms != self._closes_ms:

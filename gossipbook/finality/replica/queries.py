@@ -82,8 +82,15 @@ class SealedQueries(Queries):
 
     def ledger(self, symbol: str) -> Snapshot:
         """Return a market's ledger up to the latest applied seal. Raises UnknownMarket."""
-        history, anchors = self.market_history(symbol), self._pruned_history.anchors.get(symbol, ())
-        return LedgerState(self._checkpoints[-1], self._table.genesis).snapshot(history, anchors)
+        history, suffix = self.locate(symbol)
+        anchors = self._pruned_history.anchors.get(history.live.symbol, ())
+        state = LedgerState(self._checkpoints[-1], self._table.genesis)
+        whole = state.snapshot(self.market_history(history.live.symbol), anchors)
+        if (family := history.live.revision.market._family) is None or not suffix:
+            return whole
+        return whole._replace(
+            symbol=symbol, suffix=suffix, hours_ms=family.hours_ms(suffix) or None
+        )
 
     def history(self, symbol: str) -> Update:
         """Return one update with a market's retained history, and the per-author totals of its

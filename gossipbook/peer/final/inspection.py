@@ -295,10 +295,10 @@ def missed_orders(peer: PeerView, symbol: str | None = None) -> list[OrderId]:
     if not isinstance(replica := peer.replica, SealedReplica):
         return []
     return [
-        OrderId(missed.market.symbol, missed.owner, order.seq, order.command_index)
+        missed.id_of(order)
         for missed in replica.pruned_history.missed
-        if symbol in (None, missed.market.symbol)
         for order in missed.orders
+        if symbol in (None, missed.market.symbol, missed.id_of(order).market)
     ]
 
 
@@ -307,7 +307,7 @@ def latest_pruned_trade(peer: PeerView, symbol: str) -> datetime | None:
     if not isinstance(replica := peer.replica, SealedReplica):
         return None
     begin = replica.checkpointer.history_begin(replica.checkpoints)
-    index = replica.market(symbol).index
+    index = replica.market_with(symbol).index
     if not begin.number or index >= len(begin.totals) or not begin.totals[index].trades:
         return None
     if begin.extension is None:

@@ -100,7 +100,7 @@ def test_targets_follow_their_orders_from_all_logs():
     story = Story()
     sent = [story.write(0, buy(1)), story.write(1, buy(2))]
     unsent = [story.write(0, buy(3)), story.write(1, buy(4), buy(5))]
-    changes = [*map(cancel, sent + unsent), Replacement(*cancel(unsent[1], 1), 6, 0, 0)]
+    changes = [*map(cancel, sent + unsent), Replacement(*cancel(unsent[1], 1)[:3], 6, 0, 0)]
     last = story.write(2, *changes)
     story.continue_with(*sent)
     assert bids(story.run(story.follower(*sent, *unsent, last))) == [6]
@@ -162,7 +162,7 @@ def test_call_whose_order_rests_is_inherited_however_old(monkeypatch):
     monkeypatch.setattr(inheriting, "LATEST_CALLS_BYTES", 40)  # two of these payloads
     story = Story()
     sent = [story.write(1, buy(1), client_id=1)]
-    sent += [story.write(1, Replacement(*cancel(sent[0]), n, 0, 0), client_id=n) for n in (2, 3, 4)]
+    sent += [story.write(1, Replacement(*cancel(sent[0])[:3], n, 0, 0), client_id=n) for n in (2, 3, 4)]
     repeat = story.write(2, buy(1), client_id=1)
     story.continue_with(*sent)
     calls = story.state.inheritance.get(story.key).calls
