@@ -85,7 +85,9 @@ def recall_recent(peer: PeerView, market: str, count: int, final: Recent | None 
         bounds.append(inspection.latest_time_up_to(peer, trades[0]))
     elif final is not None:
         retained = {trade.id for trade in trades}
-        if pruned := [trade for trade in final.trades if trade.id not in retained]:
+        pruned = [trade for trade in final.trades if trade.id not in retained]
+        # In a family, the first bound may be due to other markets alone.
+        if pruned or final.omitted_until is None:
             return newest_of(Recent([*pruned, *trades], final.omitted_until), count)
     return Recent(trades, max(filter(None, bounds), default=None))
 

@@ -22,6 +22,11 @@ def co_op() -> gb.sim.Cluster:
     return cluster
 
 
+def with_families(*families: gb.Market) -> gb.Genesis:
+    genesis = gb.Genesis("co-op", [*CO_OP.markets, *families])
+    return with_witness_terms(genesis, checkpoint_every=CO_OP.checkpoint_every)
+
+
 def tea(side: gb.Side, price: str, quantity: int | str) -> gb.LimitOrder:
     return gb.LimitOrder("TEA", side, price=price, quantity=quantity)
 

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 import trio
-from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
+from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea, with_families
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -45,6 +45,24 @@ async def test_pruned_trades_precede_retained_and_tentative_ones() -> None:
         for count in (1, 2, 3):
             assert await quantities(member, count) == [1, 2, 3, 4][-count:]
         assert (await read_recent(member, "TEA", 3)).omitted_until == trades[0].time
+
+
+async def test_one_item_has_its_pruned_trades_and_no_bound_from_those_of_others() -> None:
+    genesis = with_families(gb.Market("ITEM/*", family=True))
+    async with gb.open_peers(genesis, 1, witnesses=1) as (peer,):
+
+        async def trade_in(symbol: str, quantity: int) -> None:
+            sides = "sell", "buy"
+            await peer.place([gb.LimitOrder(symbol, s, price=1, quantity=quantity) for s in sides])
+
+        await trade_in("ITEM/old", 1)
+        await trade_in("ITEM/other", 2)
+        await pass_live_checkpoints(peer)
+        await trade_in("ITEM/new", 3)
+        assert [trade.quantity for trade in peer.trades("ITEM/*")] == [3]
+        for symbol, expected in ("ITEM/old", [1]), ("ITEM/new", [3]), ("ITEM/*", [1, 2, 3]):
+            trades, omitted_until = await recent_trades.read_charted(peer, symbol, 10)
+            assert ([trade.quantity for trade in trades], omitted_until) == (expected, None)
 
 
 @pytest.mark.long
