@@ -14,14 +14,13 @@ The store is then empty, or an old copy. Either way the key has signed on both s
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from gossipbook.book.commands import LimitOrder, MarketOrder
 from gossipbook.identity import short
 from gossipbook.log.entry import Entry
 from gossipbook.log.ids import LogId, numbered
 from gossipbook.peer.core.view import PeerView
 from gossipbook.sim.builder import Builder
 from gossipbook.sim.faults import Crash, Leave, Partition
-from gossipbook.sim.schedule import RunFor, SubmitNowait
+from gossipbook.sim.schedule import NewOrder, RunFor, SubmitNowait
 
 MIN_PEERS = 3
 STORES = ("lost", "stale")
@@ -35,7 +34,7 @@ class Accident(NamedTuple):
 
     stop: Crash | Leave
     holder: int
-    orders: tuple[LimitOrder | MarketOrder, LimitOrder | MarketOrder]
+    orders: tuple[NewOrder, NewOrder]
     restarts_first: bool
     """Whether a clean restart comes first, whose pen fits what the others hold of the log."""
 

@@ -32,6 +32,7 @@ from gossipbook.sim.schedule import (
     Step,
     SubmitAtCounterparty,
     TradeWithProgram,
+    without_slot,
 )
 from gossipbook.transport.link_model import Link
 
@@ -63,10 +64,13 @@ DIVISORS = ((10, 10), (10, 1), (1, 10), (2, 5))
 """
 QUOTED_LEVELS = 3
 """The number of a program's orders on each side of one market that counterparties reach."""
+_QUOTED_MARKETS = 8
+"""The number of a program's markets in one family that counterparties reach."""
 RIVAL_PERCENT = 75
 """Enough that later trades do not fill the order after all. A large order still gets some fills."""
 LONGEST_NAP_MS = 10_000
 """All peers take part in a longer ``Sleeping``, so that it costs nothing."""
+_AMPLE_CAP = 1_000_000
 _MAX_REVISIONS = 3
 """The maximum number of revisions of one market in a schedule. Each revision reduces the tick or
 lot size, so many more revisions could overflow the prices or quantities of resting orders.
@@ -77,7 +81,7 @@ Trading: TypeAlias = Sequence[CounterpartyStep | None]
 
 class Listing(NamedTuple):
     """A drawn market listing: adds a market, or reduces the tick and lot size of an existing
-    market.
+    market. A family's sizes cannot change, so its cap on open orders is raised instead.
     """
 
     symbol: str
@@ -117,7 +121,12 @@ class Network:
     @property
     def quote_count(self) -> int:
         """The number of the programs' resting orders among which a trade chooses."""
-        return 2 * max(len(self.genesis.markets), QUOTED_LEVELS)
+        markets = sum(_QUOTED_MARKETS if market.family else 1 for market in self.genesis.markets)
+        return 2 * max(markets, QUOTED_LEVELS)
+
+    def outside_families(self, symbol: str) -> str:
+        """Return a symbol like this one that can be listed, even beside the family "*"."""
+        return f"{symbol}/USD" if self.genesis.refusal_of(Market(symbol)) else symbol
 
     def may_wipe(self, peer: int) -> bool:
         """Return whether consensus tolerates the loss of this peer's store."""
@@ -163,7 +172,7 @@ class Builder:
 
     def _add_submit(self, step: SubmitAtCounterparty) -> None:
         """Add a submit. A cancel or replace goes to a counterparty with orders, if there is one."""
-        intent = step.intents[-1]  # a batch ends with its new orders
+        intent = without_slot(step.intents[-1])  # a batch ends with its new orders
         if isinstance(intent, LimitOrder):
             self._with_orders.add(step.counterparty)
         if isinstance(intent, LimitOrder | MarketOrder) or step.counterparty in self._with_orders:
@@ -222,6 +231,9 @@ class Builder:
             market = Market(symbol)
         elif len(revisions) > _MAX_REVISIONS:
             return None
+        elif revisions[0].family:
+            cap = (revisions[-1].max_open_orders or _AMPLE_CAP) + 1
+            market = Market(symbol, max_open_orders=cap)
         else:
             # The listing then preserves the market's current terms.
             old = revisions[-1]

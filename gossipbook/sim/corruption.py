@@ -10,20 +10,22 @@ from gossipbook.identity import short
 from gossipbook.randomness import SeededRandom
 
 
-def corrupt(engine: MatchingEngine, what: str, random: SeededRandom) -> str:
+def corrupt(engine: MatchingEngine, what: str, random: SeededRandom, suffix: bytes = b"") -> str:
     """Corrupt one quantity in a matching engine. Return a description of the change, or "" if there
-    is nothing to change.
+    is nothing to change. A ``suffix`` limits the choice to one market of a family.
 
     "book" changes the remaining quantity of a resting order. The change goes undetected until the
     order's price level is modified or checked in the background. "trades" changes the quantity of a
     past trade, and adjusts the sums over all trades to match.
     """
     assert what in ("book", "trades"), f'corrupt "book" or "trades", not {what!r}'
-    return _corrupt_book(engine, random) if what == "book" else _corrupt_trades(engine, random)
+    return (_corrupt_book if what == "book" else _corrupt_trades)(engine, random, suffix)
 
 
-def _corrupt_book(engine: MatchingEngine, random: SeededRandom) -> str:
+def _corrupt_book(engine: MatchingEngine, random: SeededRandom, suffix: bytes) -> str:
     resting = [order for side in (BUY, SELL) for order in engine._book.orders(side)]
+    if suffix:
+        resting = [order for order in resting if engine.suffix_of(order.key) == suffix]
     if not resting:
         return ""
     order = random.choice(resting)
@@ -39,9 +41,11 @@ def _corrupt_book(engine: MatchingEngine, random: SeededRandom) -> str:
     return text
 
 
-def _corrupt_trades(engine: MatchingEngine, random: SeededRandom) -> str:
+def _corrupt_trades(engine: MatchingEngine, random: SeededRandom, suffix: bytes) -> str:
     history = engine._history
     trades = [record for record, code in enumerate(history.codes) if code > 0]
+    if suffix:
+        trades = [record for record in trades if engine.suffix_of(history.keys[record]) == suffix]
     if not trades:
         return ""
     record = random.choice(trades)

@@ -87,7 +87,8 @@ def _describe(head: Head | None) -> str:
 def _book_differences(peers: Sequence[SimulatedPeer], markets: Sequence[Market]) -> list[str]:
     lines = []
     for market in markets:
-        roots = [peer.book(market.symbol).root.hex()[:16] for peer in peers]
+        read = SimulatedPeer._replicated_book if market.family else SimulatedPeer.book
+        roots = [read(peer, market.symbol).root.hex()[:16] for peer in peers]
         lines += _differences(f"market {market.symbol}", peers, roots)
     return lines
 

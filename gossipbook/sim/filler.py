@@ -4,6 +4,7 @@ from gossipbook.book.commands import CancelOrder, OrderId
 from gossipbook.book.payload import MAX_COMMANDS
 from gossipbook.genesis import Genesis
 from gossipbook.identity import PeerId
+from gossipbook.sim.families import open_symbols, virtual_start
 
 INTERVALS = 3
 """The number of checkpoint intervals to fill. Peers retain history since the second-latest
@@ -17,7 +18,8 @@ INTERVAL_S = 1.5
 
 def never_placed(genesis: Genesis, author: PeerId) -> OrderId:
     """Return an order id with a sequence number that the author's log never reaches."""
-    return OrderId(genesis.markets[0].symbol, author, 1 << 40, 0)
+    symbol, *_ = open_symbols(genesis.markets[0], virtual_start(genesis))
+    return OrderId(symbol, author, 1 << 40, 0)
 
 
 def batches(genesis: Genesis, author: PeerId) -> list[list[CancelOrder]]:

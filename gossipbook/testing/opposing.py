@@ -6,6 +6,7 @@ within the funds that it has there.
 """
 
 from collections.abc import Container
+from dataclasses import replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from fractions import Fraction
@@ -30,23 +31,26 @@ def resting_orders(peer: PeerView, authors: Container[PeerId]) -> list[OrderId]:
     """
     queues = [
         [order for order in _queue(peer, market, side) if order.order_id.author in authors]
-        for market in peer.genesis.markets
+        for market in _active_markets(peer)
         for side in SIDES
     ]
     return [order.order_id for rank in zip_longest(*queues) for order in rank if order]
 
 
-def opposing_commands(peer: PeerView, target: Target, percent: int) -> list[Command]:
+def opposing_commands(
+    peer: PeerView, target: Target, percent: int, ref: str | None = None
+) -> list[Command]:
     """Return the commands with which a peer trades ``percent`` of the target, rounded up to a lot;
-    none if it cannot trade with it.
+    none if it cannot trade with it. The order has ``ref`` if the target has a reference, or is in a
+    family.
     """
     try:
         market = peer.genesis.market(target.market)
-        if not market.is_open(_now(peer)):
+        if market.family or not market.is_open(_now(peer)):
             return []
         if isinstance(target, LimitOrder | MarketOrder):
-            return _provide(peer, market, target, percent)
-        return _take(peer, market, target, percent)
+            return _provide(peer, market, target, percent, ref)
+        return _take(peer, market, target, percent, ref)
     except InvalidCommand, UnknownMarket:  # a program's mistake, or a listing that the peer lacks
         return []
 
@@ -73,18 +77,22 @@ def rival_order(peer: PeerView, taker: LimitOrder, percent: int) -> LimitOrder |
     return LimitOrder(market.symbol, side, price=price, quantity=quantity, post_only=True)
 
 
-def _take(peer: PeerView, market: Market, order_id: OrderId, percent: int) -> list[Command]:
+def _take(
+    peer: PeerView, market: Market, order_id: OrderId, percent: int, ref: str | None
+) -> list[Command]:
     for side in SIDES:
         queue = _queue(peer, market, side)
         for place, order in enumerate(queue):
             if order.order_id == order_id:
-                wanted = LimitOrder(market.symbol, side, price=order.price, quantity=order.quantity)
-                return _oppose(peer, wanted, percent, ahead=queue[:place], rests=False)
+                wanted = LimitOrder(
+                    market.symbol, side, price=order.price, quantity=order.quantity, ref=order.ref
+                )
+                return _oppose(peer, wanted, percent, ref, ahead=queue[:place], rests=False)
     return []
 
 
 def _provide(
-    peer: PeerView, market: Market, order: LimitOrder | MarketOrder, percent: int
+    peer: PeerView, market: Market, order: LimitOrder | MarketOrder, percent: int, ref: str | None
 ) -> list[Command]:
     if isinstance(order, LimitOrder):
         price = order.price
@@ -97,13 +105,21 @@ def _provide(
     def would_match(resting: BookOrder) -> bool:
         return resting.price >= price if order.side == "buy" else resting.price <= price
 
-    wanted = LimitOrder(market.symbol, order.side, price=price, quantity=order.quantity)
+    wanted = LimitOrder(
+        market.symbol, order.side, price=price, quantity=order.quantity, ref=order.ref
+    )
     ahead = list(takewhile(would_match, _queue(peer, market, order.side)))
-    return _oppose(peer, wanted, percent, ahead=ahead, rests=True)
+    return _oppose(peer, wanted, percent, ref, ahead=ahead, rests=True)
 
 
 def _oppose(
-    peer: PeerView, wanted: LimitOrder, percent: int, *, ahead: list[BookOrder], rests: bool
+    peer: PeerView,
+    wanted: LimitOrder,
+    percent: int,
+    ref: str | None,
+    *,
+    ahead: list[BookOrder],
+    rests: bool,
 ) -> list[Command]:
     """Return an order that also fills the orders ``ahead`` of the wanted one. Those of the peer
     itself are cancelled instead, since a self-trade could end the order early.
@@ -122,7 +138,18 @@ def _oppose(
         quantity=market.lots_to_quantity(lots),
         time_in_force="gtc" if rests else "ioc",
     )
+    if wanted.ref is not None or not peer.genesis.lists(market.symbol):
+        opposing = replace(opposing, ref=ref)
     return [*(CancelOrder(order.order_id) for order in own), opposing]
+
+
+def _active_markets(peer: PeerView) -> list[Market]:
+    """Return the fixed markets, and those of each family that have an open order."""
+    return [
+        peer.genesis.market(symbol)
+        for listed in peer.genesis.markets
+        for symbol in (peer.symbols(listed.symbol) if listed.family else [listed.symbol])
+    ]
 
 
 def _opposite(side: Side) -> Side:

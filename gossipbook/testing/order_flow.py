@@ -11,14 +11,21 @@ cross any threshold within it. A second counterparty then trades at the new pric
 watch the last trade.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import cycle
 from typing import NamedTuple
 
 from gossipbook.book.commands import LimitOrder
 from gossipbook.genesis import Market, Side
 from gossipbook.randomness import SeededRandom
-from gossipbook.sim.schedule import CancelNth, CounterpartyStep, SubmitAtCounterparty
+from gossipbook.sim.families import items_of, open_slots
+from gossipbook.sim.schedule import (
+    CancelNth,
+    CounterpartyStep,
+    InSlot,
+    NewOrder,
+    SubmitAtCounterparty,
+)
 
 
 class OrderFlow(NamedTuple):
@@ -26,16 +33,24 @@ class OrderFlow(NamedTuple):
     lots: tuple[int, int]
     draw_order: Callable[[], CounterpartyStep]
     """Draws an order of any type, a cancel or a replacement."""
+    items: Collection[str] = ()
 
 
 def price_moves(
     flow: OrderFlow, market: Market, random: SeededRandom, *, maker: int, has_taker: bool
 ) -> Iterator[list[CounterpartyStep]]:
-    """Yield the steps of each move, without end. ``maker`` is the number of a counterparty."""
+    """Yield the steps of each move, without end. ``maker`` is the number of a counterparty. In a
+    family, all moves are in one item, or at one distance from the next close.
+    """
+    symbol = market.symbol
+    if market.family and not market.every:
+        symbol = random.choice(items_of(market, flow.items))
+    later = random.choice(open_slots(market)) if market.every else None
 
-    def order(side: Side, ticks: int, lots: int) -> LimitOrder:
+    def order(side: Side, ticks: int, lots: int) -> NewOrder:
         price, quantity = market.ticks_to_price(ticks), market.lots_to_quantity(lots)
-        return LimitOrder(market.symbol, side, price=price, quantity=quantity)
+        limit_order = LimitOrder(symbol, side, price=price, quantity=quantity)
+        return limit_order if later is None else InSlot(later, limit_order)
 
     lowest, highest = flow.ticks
     cancels: list[CancelNth] = []

@@ -46,7 +46,7 @@ from gossipbook.sim.builder import (
     Listing,
     Network,
 )
-from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
+from gossipbook.sim.families import DEFAULT_EPOCH_MS
 from gossipbook.sim.faults import (
     Absence,
     Admission,

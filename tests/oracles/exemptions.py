@@ -18,7 +18,7 @@ class Exemption(NamedTuple):
 
 
 _REFERENCE = "keys", "markets", "books", "outcomes", "ledger", "positions", "own orders"
-_MEMORY = *_REFERENCE, "equal ledgers", "consistent books", "funds", "arrival order"
+_MEMORY = *_REFERENCE, "equal ledgers", "consistent books", "funds", "families", "arrival order"
 
 UNCONVERGED = Exemption(
     "The run ends while faults last or entries are in flight, so only safety is owed.",

@@ -42,6 +42,7 @@ CLUSTER_CHECKS = {
     "dated after waking": check_wakings,
     "consistent books": checkers.check_books,
     "funds": checkers.check_funds,
+    "families": checkers.check_families,
     "arrival order": checkers.check_replay,
     "rebuilds": checkers.check_rebuilds,
     "bounds": checkers.check_bounds,

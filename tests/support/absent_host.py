@@ -6,7 +6,7 @@ from oracles.judge import watch
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
-from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
+from gossipbook.sim.families import DEFAULT_EPOCH_MS
 
 HOST = 0
 ABSENCES = ("stop", "crash", "sleep", "pause")

@@ -17,7 +17,7 @@ from trio.testing import MockClock
 import gossipbook as gb
 from gossipbook.log.entry import Entry
 from gossipbook.sim import Cluster
-from gossipbook.sim.cluster import DEFAULT_EPOCH_MS
+from gossipbook.sim.families import DEFAULT_EPOCH_MS
 from gossipbook.storage.memory import OpenMemoryStore
 from gossipbook.testing import LiveCluster, open_cluster
 from gossipbook.util.clocks import VIRTUAL_EPOCH_S

@@ -162,7 +162,9 @@ def test_call_whose_order_rests_is_inherited_however_old(monkeypatch):
     monkeypatch.setattr(inheriting, "LATEST_CALLS_BYTES", 40)  # two of these payloads
     story = Story()
     sent = [story.write(1, buy(1), client_id=1)]
-    sent += [story.write(1, Replacement(*cancel(sent[0])[:3], n, 0, 0), client_id=n) for n in (2, 3, 4)]
+    sent += [
+        story.write(1, Replacement(*cancel(sent[0])[:3], n, 0, 0), client_id=n) for n in (2, 3, 4)
+    ]
     repeat = story.write(2, buy(1), client_id=1)
     story.continue_with(*sent)
     calls = story.state.inheritance.get(story.key).calls
