@@ -53,15 +53,25 @@ def market_state(replica: Replica, market: gb.Market, names: Mapping[bytes, str]
     def amounts(item: Any) -> list[int]:
         return [market.price_to_ticks(item.price), market.quantity_to_lots(item.quantity)]
 
+    def named(symbol: str, *refs: str | None) -> list[str | None]:
+        return [symbol, *refs] if market.family or any(refs) else []
+
     def resting(side: str) -> list[Any]:
         orders = [order for order in book.orders if order.side == side]
-        return [[id_of(order.order_id), *amounts(order)] for order in orders]
+        return [
+            [id_of(order.order_id), *amounts(order), *named(order.order_id.market, order.ref)]
+            for order in orders
+        ]
+
+    def traded(trade: gb.Trade) -> list[Any]:
+        labels = named(trade.market, trade.taker_ref, trade.maker_ref)
+        return [id_of(trade.taker), id_of(trade.maker), *amounts(trade), *labels]
 
     queries, symbol = replica.queries, market.symbol
     book, records, trades = queries.book(symbol), queries.commands(symbol), queries.trades(symbol)
     state = {
         "outcomes": [[id_of(record.command_id), _byte(record.outcome)] for record in records],
-        "trades": [[id_of(trade.taker), id_of(trade.maker), *amounts(trade)] for trade in trades],
+        "trades": [*map(traded, trades)],
         "bids": resting("buy"),
         "asks": resting("sell"),
         "sums": replica.market(symbol).engine.totals,

@@ -1,25 +1,27 @@
 """The library passes the vectors in docs/reference/vectors/. Add cases, but never change one."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import cbor2
 import pytest
 from compatibility.vectors.files import REJECTIONS, market_state, read, to_json
-from reference.authors import TestAuthor
+from reference.authors import GENESIS, TestAuthor
 from reference.replay import naive_replay
 
-from gossipbook.book.payload import decode_payload, encode_payload
+from gossipbook.book.annotated import decode_entry
+from gossipbook.book.payload import Instruction, encode_payload
 from gossipbook.errors import EncodingError
 from gossipbook.genesis import Genesis, Market
 from gossipbook.identity import is_valid_peer_id, verify
-from gossipbook.log.entry import KIND_APPROVAL, KIND_COMMANDS
+from gossipbook.log.entry import KIND_ANNOTATED, KIND_APPROVAL, KIND_COMMANDS
 from gossipbook.log.seal import NO_SEAL, Seal, SealedLog, UpgradeSeal
 from gossipbook.replica.approval_payload import encode_listing
 from gossipbook.replica.replica import Replica
 from gossipbook.storage.restoring import new_replica
 from gossipbook.util.ed25519_vectors import SIGNATURES
 
-MATCHING, PAYLOADS = read("matching"), read("payloads")
+MATCHING, PAYLOADS, LABELS = read("matching"), read("payloads"), read("labels")
 NAMES = {bytes.fromhex(key): name for name, key in MATCHING["keys"].items()}
 KEY_NUMBERS = {"alice": 1, "bob": 2, "carol": 3}
 WITNESS_KEY_NUMBER = 4
@@ -37,8 +39,8 @@ def test_entries_give_the_published_outcomes_trades_and_roots(case: dict[str, An
     assert [market_state(replica, market, NAMES) for market in markets] == case["markets"]
     assert replica.book_root().hex() == case["root"]
     for entry in case["entries"]:
-        commands = commands_in(entry["payload"], len(replica.genesis.revisions))
-        assert entry["commands"] == (commands if entry["kind"] == KIND_COMMANDS else [])
+        commands = commands_in(entry["kind"], entry["payload"], len(replica.genesis.revisions))
+        assert entry["commands"] == as_arrays(commands)
 
 
 @each_case([case for case in MATCHING["cases"] if case["revisions"] or "patient" in case["name"]])
@@ -61,7 +63,18 @@ def test_vectors_cover_every_outcome_and_self_trade_policy() -> None:
 
 @each_case(PAYLOADS["cases"])
 def test_payload_has_the_published_commands(case: dict[str, Any]) -> None:
-    assert commands_in(case["payload"], PAYLOADS["market_count"]) == case["commands"]
+    commands = commands_in(KIND_COMMANDS, case["payload"], PAYLOADS["market_count"])
+    assert as_arrays(commands) == case["commands"]
+
+
+@each_case(LABELS["cases"])
+def test_annotated_payload_has_the_published_commands_and_labels(case: dict[str, Any]) -> None:
+    commands = commands_in(KIND_ANNOTATED, case["payload"], LABELS["market_count"])
+    assert as_arrays(commands) == case["commands"]
+    assert [command.label.hex() for command in commands] == case["labels"]
+    entry = TestAuthor(1).write(kind=KIND_ANNOTATED, payload=bytes.fromhex(case["payload"]))
+    models = naive_replay(GENESIS, [entry], until_ms=LATER_MS).values()
+    assert sum(model.commands for model in models) == len(commands)
 
 
 def test_signatures_are_those_of_the_start_up_check_and_have_the_published_results() -> None:
@@ -107,9 +120,12 @@ def revise(replica: Replica, market: Market) -> None:
     replica.apply_pending(now_us=0, local_ms=LATER_MS, at_once=True)
 
 
-def commands_in(payload: str, market_count: int) -> list[Any]:
+def commands_in(kind: int, payload: str, market_count: int) -> Sequence[Instruction]:
     try:
-        instructions = decode_payload(bytes.fromhex(payload), market_count)
+        return decode_entry(kind, bytes.fromhex(payload), market_count).commands
     except EncodingError:
         return []
-    return to_json(cbor2.loads(encode_payload(instructions)))
+
+
+def as_arrays(commands: Sequence[Instruction]) -> list[Any]:
+    return to_json(cbor2.loads(encode_payload(commands))) if commands else []

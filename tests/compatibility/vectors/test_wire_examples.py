@@ -64,7 +64,7 @@ NETWORK = BLOCKS["network-id"]
 
 
 def test_every_hex_block_is_parsed() -> None:
-    assert len(BLOCKS) == PAGE.count("```hex ") == 122
+    assert len(BLOCKS) == PAGE.count("```hex ") == 132
 
 
 def test_example_keys_derive_from_their_seeds() -> None:
