@@ -19,9 +19,8 @@ pytestmark = [
 
 
 def test_second_peer_passes_every_vector_that_needs_no_seal() -> None:
-    cases = [
-        case for file in ("matching", "payloads", "signatures") for case in read(file)["cases"]
-    ]
+    files = "matching", "payloads", "labels", "signatures"
+    cases = [case for file in files for case in read(file)["cases"]]
     expected = [case["name"] for case in cases if not case.get("revisions")]
     assert node("vectors.mjs", str(FOLDER)) == expected
 

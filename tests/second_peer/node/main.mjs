@@ -20,11 +20,12 @@ const requests = {
   hangUp() {
     for (const link of peer.links) link.socket.destroy();
   },
-  submit({ payload, digests, seed = process.argv[3], tag, hlc }) {
+  submit({ payload, digests = [], labels, seed = process.argv[3], tag, hlc }) {
     keys[seed] ??= keypair(unhex(seed));
     const options = { key: keys[seed], tag: integers(tag), hlc: integers(hlc) };
     const plain = encode(integers(payload));
-    if (digests?.length) peer.submit(encode([plain, integers(digests)]), { ...options, kind: 2n });
+    const annotated = [plain, integers(digests), ...(labels ? [labels.map(unhex)] : [])];
+    if (digests.length || labels) peer.submit(encode(annotated), { ...options, kind: 2n });
     else peer.submit(plain, options);
   },
   books() {

@@ -1,27 +1,48 @@
 // The commands of a payload: wire.md section 4.
-import { decode, H, hex, join, need, pack, unhex } from "./codec.mjs";
+import { isUtf8 } from "node:buffer";
+import { decode, EMPTY, H, hex, join, need, pack, unhex } from "./codec.mjs";
 
 export const [LIMIT, MARKET, CANCEL, REPLACE] = [0n, 1n, 2n, 3n];
 export const [BUY, SELL] = [0n, 1n];
 export const [GTC, IOC, FOK, POST] = [0n, 1n, 2n, 3n];
 
-/** The commands of an entry, each with its digest: null if that is unknown. */
+/** The commands of an entry, each with its label, and its digest: null if that is unknown. */
 export function commandsOf({ kind, payload }, markets) {
-  if (kind === 0n)
-    return parse(payload, markets).map((command) => ({
-      ...command,
-      digest: command.call.commands.some(({ expires }) => expires) ? null : 0n,
-    }));
+  if (kind === 0n) return annotate(parse(payload, markets), [], []);
   try {
-    const [plain, digests, ...rest] = decode(payload);
+    const [plain, digests, labels, ...rest] = decode(payload);
     need(kind === 2n && Buffer.isBuffer(plain) && Array.isArray(digests) && !rest.length);
     const commands = parse(plain, markets);
-    need(digests.length === commands.length);
+    if (labels !== undefined) {
+      need(Array.isArray(labels) && labels.length === commands.length);
+      need(labels.every(Buffer.isBuffer) && labels.some((label) => label.length));
+    }
+    need(digests.length === commands.length || (labels && !digests.length));
     need(digests.every((digest) => typeof digest === "bigint" && digest < 2n ** 32n));
-    return commands.map((command, index) => ({ ...command, digest: digests[index] }));
+    return annotate(commands, digests, labels ?? []);
   } catch {
     return [];
   }
+}
+
+function annotate(commands, digests, labels) {
+  for (const [index, command] of commands.entries()) {
+    const implied = command.call.commands.some(({ expires }) => expires) ? null : 0n;
+    Object.assign(command, parseLabel(labels[index] ?? EMPTY));
+    command.digest = digests[index] ?? implied;
+    need(command.ref === null || command.type < CANCEL);
+  }
+  return commands;
+}
+
+function parseLabel(label) {
+  const end = label.includes(" ") ? label.indexOf(" ") : label.length;
+  const suffix = label.toString("latin1", 0, end);
+  need(/^[!-~]{0,32}$/.test(suffix) && !/[*/]/.test(suffix));
+  if (end === label.length) return { label, suffix, ref: null };
+  const ref = label.subarray(end + 1);
+  need(ref.length >= 1 && ref.length <= 128 && isUtf8(ref) && !/\p{Cc}/u.test(ref.toString()));
+  return { label, suffix, ref: ref.toString() };
 }
 
 /** The commands of a payload; none if any part of it is malformed. */
@@ -64,11 +85,11 @@ function parseCommand(item, markets) {
   return { item, type, market, targetSeq, targetIndex, price, lots, reduceBy, expires };
 }
 
-function terms({ type, market, side, price, lots, tif, reduceBy }) {
+function terms({ type, market, side, price, lots, tif, reduceBy, label }) {
   let fields = [0, market, side, price ?? 0, lots, tif];
   if (type === CANCEL) fields = [2, market, 0, 0, 0, 0];
   if (type === REPLACE) fields = [3, market, price, lots, reduceBy, 0];
-  return join(fields.map((field, i) => pack(field, i ? 8 : 1)));
+  return join(...fields.map((field, i) => pack(field, i ? 8 : 1)), label);
 }
 
 /** What alike orders, or alike replaces of this target, have in common. */

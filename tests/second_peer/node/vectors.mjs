@@ -5,7 +5,7 @@ import fs from "node:fs";
 import { replay } from "./book.mjs";
 import { hex, toJson, unhex, verify } from "./codec.mjs";
 import { Logs, logId } from "./logs.mjs";
-import { parse } from "./payload.mjs";
+import { commandsOf, parse } from "./payload.mjs";
 import { readGenesis } from "./peer.mjs";
 
 const read = (name) => JSON.parse(fs.readFileSync(`${process.argv[2]}/${name}.json`, "utf8"));
@@ -38,6 +38,13 @@ const payloads = read("payloads");
 for (const { name, payload, commands } of payloads.cases) {
   const items = parse(unhex(payload), payloads.market_count).map(({ item }) => item);
   check(name, items, commands);
+}
+
+const labelled = read("labels");
+for (const { name, payload, commands, labels } of labelled.cases) {
+  const found = commandsOf({ kind: 2n, payload: unhex(payload) }, labelled.market_count);
+  const actual = [found.map(({ item }) => item), found.map(({ label }) => hex(label))];
+  check(name, actual, [commands, labels]);
 }
 
 for (const { name, key, message, signature, valid } of read("signatures").cases) {
