@@ -47,6 +47,7 @@ WIDTH = 88
 
 PRIVATE_CONSTRUCTORS = {
     "gossipbook.Book",
+    "gossipbook.FillPage",
     "gossipbook.ForkProof",
     "gossipbook.Keypair",
     "gossipbook.LedgerPage",

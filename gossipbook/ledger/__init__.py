@@ -9,4 +9,5 @@ Modules, in reading order::
     collecting an engine's trades  builder.py
     reading pages of trades        query.py, newest.py
     finding an order's fills       order_fills.py
+    a member's feed of fills       feed.py, feed_cursor.py
 """

@@ -65,6 +65,7 @@ TEXTS = [
     ),
     (gb.LedgerPage([PURCHASE, PURCHASE]), f"{PURCHASE}\n{PURCHASE}"),
     (gb.LedgerPage(), "no trades"),
+    (gb.FillPage(), "no fills"),
     (
         gb.Genesis("shop", [TEA, gb.Market("JAM")]),
         "network 'shop' of TEA, JAM: open to any key, 0 witnesses",

@@ -166,6 +166,10 @@ def _ledger_page(page: Any, record: _Fields) -> _Fields:
     return {"trades": list(page), "numbers": list(page.numbers), **extent}
 
 
+def _fill_page(page: Any, _: _Fields) -> _Fields:
+    return {"fills": list(page), "cursor": page.cursor}
+
+
 def _fork_proof(proof: Any, _: _Fields) -> _Fields:
     return {"author": proof.key, "log": proof.author, "seq": proof.seq, "encoded": proof.encode()}
 
@@ -189,6 +193,7 @@ _ADJUSTMENTS: dict[str, _Adjustment] = {
     "book.order_book.Book": _attributes("market", "bids", "asks", "orders", "root"),
     "gossip.framework.events.DescribedEvent": _with_type,
     "genesis.market.Market": _attributes(without=("endowments",)),
+    "ledger.feed.FillPage": _fill_page,
     "ledger.query.LedgerPage": _ledger_page,
     "log.fork.ForkProof": _fork_proof,
     "market_data.positions.Position": _attributes(

@@ -26,6 +26,7 @@ REFUSALS = {
     "final": _NOT_FINAL("leave out final"),
     "fills": _NOT_FINAL("read without since=, each time anew: a rollback can change any fill"),
     "ledger": _NOT_FINAL("use trades(market), with own=True for your own"),
+    "final_fills": _NOT_FINAL("use fills(), each time anew: a rollback can change any fill"),
     "bill": _NOT_FINAL("use position(market)"),
     "exposure": _NOT_FINAL("use orders and position, but a rollback can reopen a filled order"),
     "approve": _FIXED,

@@ -40,7 +40,7 @@ EXEMPT = {
     "users only receive these values": """
         BookOrder Distribution LedgerPage LinkStatus PeerStatistics Reachability Update Forgotten
         Arrival ClusterReport PeerReport SentMessage NetworkCounters GossipStatistics Receipt
-        Checkpoint ForkProof Seal StoredState""",
+        Checkpoint FillPage ForkProof Seal StoredState""",
     "only the library calls these": """
         SimulatedPeer.now Gossiper.on_entry Gossiper.on_duplicate Gossiper.on_message
         Gossiper.on_link_up Gossiper.on_link_down""",

@@ -119,6 +119,7 @@ FORMS: list[tuple[object, object]] = [
         | {"command": {"type": "CancelOrder", "order_id": OFFER_ID}},
     ),
     (
+        gb.FillPage(TRADE.fills, cursor="hwFI"),
         gb.LedgerPage([TRADE], next=8, first=7, begins=NOON),
         {"trades": [TRADE_FORM], "numbers": [], "next": 8, "first": 7, "begins": AT_NOON}
         | {"deferred": False, "unresolved": []},

@@ -1,0 +1,114 @@
+"""The cursor of ``Peer.final_fills``: how far a member has read the ledger of each market.
+
+Programs store it, so its form is fixed. It is URL-safe Base64, without padding, of this item and
+a checksum::
+
+    [1, network, key, seal number, after_ms, [symbol, ...], [trade number, ...]]
+
+Markets are named by their symbols, since a continuation can reorder them.
+"""
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final, cast
+
+from gossipbook.errors import EncodingError, HistoryForgotten, UsageError
+from gossipbook.genesis import MAX_START_MS, Genesis, ms_at
+from gossipbook.identity import PeerId
+from gossipbook.util.encoding import decode, encode
+from gossipbook.util.merkle import hash_bytes
+
+MAX_LENGTH: Final = 65_536
+"""Room for the most markets, with the longest symbols."""
+
+_PREFIX_BYTES: Final = 8
+"""Of a network's id and of a key. They guard against a mix-up, and not against an attack."""
+
+_CHECKSUM_BYTES: Final = 4
+
+
+@dataclass(slots=True, kw_only=True)
+class FeedCursor:
+    """A place in one member's feed."""
+
+    key_prefix: bytes = b""
+    """Of the key that has read up to here; empty before the first read."""
+    seal_number: int = 0
+    """No trade that the cursor has passed became final after this seal."""
+    after_ms: int = 0
+    """Trades that are dated earlier are skipped."""
+    numbers: dict[str, int] = field(default_factory=dict)
+    """Each market's next trade, the least recently read first. Others begin with their ledger."""
+
+    @staticmethod
+    def parse(given: object, genesis: Genesis) -> FeedCursor:
+        """Return the place that the argument of ``final_fills`` names. Raises UsageError, and
+        HistoryForgotten if a continuation has lost trades before that place.
+        """
+        if given is None:
+            return FeedCursor()
+        if isinstance(given, datetime) and given.utcoffset() is not None:
+            return FeedCursor(after_ms=min(max(0, ms_at(given)), MAX_START_MS))
+        if not isinstance(given, str) or (decoded := _decode(given)) is None:
+            raise UsageError(
+                f"invalid cursor {given!r:.60}: give the unchanged cursor of a page of "
+                "final_fills, None to begin, or a datetime with a time zone"
+            )
+        network_prefix, cursor = decoded
+        cursor._require_valid_in(genesis, network_prefix)
+        return cursor
+
+    def text(self, genesis: Genesis, key: PeerId) -> str:
+        """Return the cursor as the peer with this key hands it out."""
+        names = genesis.network_id[:_PREFIX_BYTES], key[:_PREFIX_BYTES]
+        markets = tuple(map(str.encode, self.numbers)), tuple(self.numbers.values())
+        return _text_of(encode([1, *names, self.seal_number, self.after_ms, *markets]))
+
+    def is_for(self, keys: Iterable[PeerId]) -> bool:
+        """Return whether no other key than these has read up to here."""
+        return any(key.startswith(self.key_prefix) for key in keys)
+
+    def _require_valid_in(self, genesis: Genesis, network_prefix: bytes) -> None:
+        if genesis.network_id.startswith(network_prefix):
+            return
+        continues = genesis.continues
+        if not continues or not any(old.startswith(network_prefix) for old in continues.networks):
+            raise UsageError(
+                f"this cursor belongs neither to {genesis.name!r} nor to a network that it "
+                "continues; keep one cursor for each network, and begin with None"
+            )
+        is_previous = continues.networks[0].startswith(network_prefix)
+        if is_previous and self.seal_number > continues.final_number:
+            raise HistoryForgotten(
+                f"this cursor was read at seal {self.seal_number}, but {genesis.name!r} was "
+                f"continued with a loss, from seal {continues.final_number}. Fills that you have "
+                "read may no longer exist. Read again from None or from a time, and compare the "
+                "trade ids with yours"
+            )
+
+
+def _text_of(item: bytes) -> str:
+    checksum = hash_bytes(b"gossipbook/1 feed cursor", item)[:_CHECKSUM_BYTES]
+    return urlsafe_b64encode(item + checksum).decode().rstrip("=")
+
+
+def _decode(text: str) -> tuple[bytes, FeedCursor] | None:
+    """Return the prefix of a cursor's network, and the cursor; None if the text is none."""
+    if len(text) > MAX_LENGTH:
+        return None
+    with suppress(ValueError, EncodingError):
+        item = urlsafe_b64decode(text + "==")[:-_CHECKSUM_BYTES]
+        match decode(item, max_size=MAX_LENGTH):
+            case [1, bytes(network), bytes(key), int(seal), int(after_ms), [*symbols], [*numbers]]:
+                has_types = {*map(type, symbols)} <= {bytes} and {*map(type, numbers)} <= {int}
+                is_in_range = len(network) == len(key) == _PREFIX_BYTES and after_ms <= MAX_START_MS
+                if has_types and is_in_range and _text_of(item) == text:
+                    names = map(bytes.decode, cast(list[bytes], symbols))
+                    places = dict(zip(names, cast(list[int], numbers), strict=True))
+                    return network, FeedCursor(
+                        key_prefix=key, seal_number=seal, after_ms=after_ms, numbers=places
+                    )
+    return None

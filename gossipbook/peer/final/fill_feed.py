@@ -1,0 +1,100 @@
+"""Runs ``Peer.final_fills``: loads the blocks of a page, and waits for trades and for our keys.
+
+The feed must know all keys of its member before it passes a trade. A successor that starts with an
+empty store sees its predecessor's trades before the seal that connects the two keys. So the feed
+waits until this peer has been up to date, or has reached an entry of its own key.
+"""
+
+import trio
+
+from gossipbook.errors import UsageError
+from gossipbook.identity import PeerId, short
+from gossipbook.ledger.feed import FeedReading, FillPage
+from gossipbook.ledger.feed_cursor import FeedCursor
+from gossipbook.peer.driver import Driver
+from gossipbook.peer.final.conditions import final_replica, finality_of
+from gossipbook.peer.final.ledger_io import LedgerIo
+from gossipbook.peer.waiting import Cause, Change
+from gossipbook.util.plain import plain
+
+
+class FillFeed:
+    """The feed of one running peer. Its callers keep the cursors, so it has no state."""
+
+    def __init__(self, driver: Driver, ledger: LedgerIo) -> None:
+        self._driver = driver
+        self._ledger = ledger
+        self._finality = finality_of(driver)
+        self._replica = self._finality.replica
+        self._own_id = driver.protocol.own_id
+
+    async def page(self, given: object, *, limit: int, wait: bool) -> FillPage:
+        limit = plain(limit)
+        if type(limit) is not int or limit < 1:
+            raise UsageError(f"invalid limit={limit!r:.80}: give an integer, 1 or more")
+        cursor = FeedCursor.parse(plain(given), self._replica.genesis)
+        await trio.lowlevel.checkpoint()
+        await self._driver.waits.until(lambda: self._can_judge(cursor), on=Change.FINALITY)
+        if not cursor.is_for(self._own_keys):
+            raise UsageError(
+                f"this cursor belongs to the key {cursor.key_prefix.hex()[:8]}, and this member's "
+                f"key is {short(self._own_id)}; keep one cursor for each member"
+            )
+        while True:
+            counts, roster_version = self._counts(), self._replica.roster.change_count
+            reading = await self._read(cursor, counts, limit)
+            if reading.fills or not (wait or reading.awaited_key):
+                text = cursor.text(self._replica.genesis, self._own_id)
+                return FillPage(reading.fills, cursor=text)
+            await self._until_changed(counts, roster_version, reading.awaited_key)
+
+    @property
+    def _own_keys(self) -> tuple[PeerId, ...]:
+        return self._replica.directory.keys_of(self._own_id)
+
+    def _can_judge(self, cursor: FeedCursor) -> bool:
+        """Return whether we know our keys well enough to begin, and whether the cursor is ours."""
+        log = self._replica.logs.get(self._own_id)
+        if not (self._finality.freshness.has_been_current or (log and log.sealed_length)):
+            return False
+        return cursor.is_for(self._own_keys) or not cursor.is_for(self._replica.unstated_keys())
+
+    def _counts(self) -> dict[str, int]:
+        return final_replica(self._driver).final_trade_counts()
+
+    async def _read(self, cursor: FeedCursor, counts: dict[str, int], limit: int) -> FeedReading:
+        replica, before = self._replica, dict(cursor.numbers)
+        reading = FeedReading(
+            cursor,
+            counts,
+            lambda symbol: final_replica(self._driver).queries.ledger(symbol),
+            keys=self._own_keys,
+            unresolved=replica.unstated_keys(),
+            limit=limit,
+        )
+        for reference in reading.blocks():
+            reading.supply(await self._ledger.load(reference))
+        if cursor.numbers != before:
+            cursor.seal_number = max(cursor.seal_number, replica.sealed.number)
+        return reading
+
+    async def _until_changed(
+        self, counts: dict[str, int], roster_version: int, awaited_key: PeerId | None
+    ) -> None:
+        """Wait for a final trade, or for news of a key."""
+        waits, roster = self._driver.waits, self._replica.roster
+
+        def has_changed() -> bool:
+            return roster.change_count != roster_version or self._counts() != counts
+
+        if awaited_key is None:
+            await waits.until(has_changed, on=Change.FINALITY, is_call=False)
+            return
+        cause = Cause(
+            "final_fills",
+            f"final_fills is waiting: the key {short(awaited_key)} is retired, but no successor is "
+            f"known; the witnesses approve Replace or Remove of {awaited_key.hex()} to state "
+            "whether it has one",
+        )
+        with waits.explaining(lambda: cause):
+            await waits.until(has_changed, on=Change.FINALITY)
