@@ -118,8 +118,8 @@ FORMS: list[tuple[object, object]] = [
         {"command_id": BID_ID, "outcome": REJECTED_FORM, "time": AT_NOON}
         | {"command": {"type": "CancelOrder", "order_id": OFFER_ID}},
     ),
+    (gb.FillPage(cursor="hwFI"), {"fills": [], "cursor": "hwFI"}),
     (
-        gb.FillPage(TRADE.fills, cursor="hwFI"),
         gb.LedgerPage([TRADE], next=8, first=7, begins=NOON),
         {"trades": [TRADE_FORM], "numbers": [], "next": 8, "first": 7, "begins": AT_NOON}
         | {"deferred": False, "unresolved": []},
