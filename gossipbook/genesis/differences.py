@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from gossipbook.genesis.family import FAMILY_TERMS
 from gossipbook.genesis.market import REQUIRED_TERMS, TERMS, Market
 from gossipbook.genesis.member_names import composed
 from gossipbook.genesis.network import Genesis, describe_keys
 from gossipbook.genesis.notation import counted, digits
 from gossipbook.genesis.timestamps import time_at
+from gossipbook.util.times import format_duration
 
 MAX_LISTED: Final = 4
 """The most differences or markets in one message. A network can have a thousand markets."""
@@ -27,13 +27,23 @@ def differences(held: Genesis, given: Genesis) -> str:
 def spelling(genesis: Genesis) -> str:
     """Return the parts of a genesis that people type, for a peer whose own may be different."""
     origin = genesis.origin
-    markets = (
-        f"{market.symbol} (tick {digits(market.tick_size)}, lot {digits(market.lot_size)})"
-        for market in origin.markets
-    )
+    markets = map(_spelling_of, origin.markets)
     keys = describe_keys(origin.members, origin.witnesses)
     start = f", from {_start(origin)}" if origin.start else ""
     return f"{origin.name!r} of {_listed(markets, ', ')}, {keys}{start}"
+
+
+def describe_kind(market: Market) -> str:
+    """Return what a listed symbol stands for, as in "a family of slots every 15m, 96 ahead"."""
+    if not market.every:
+        return "a family" if market.family else "one market"
+    offset = f", offset {format_duration(market.offset)}" if market.offset else ""
+    return f"a family of slots every {format_duration(market.every)}, {market.ahead} ahead{offset}"
+
+
+def _spelling_of(market: Market) -> str:
+    kind = f"{describe_kind(market)}; " if market.family else ""
+    return f"{market.symbol} ({kind}tick {digits(market.tick_size)}, lot {digits(market.lot_size)})"
 
 
 def _remedy(held: Genesis, given: Genesis) -> str | None:
@@ -87,7 +97,9 @@ def _other_markets(held: Genesis, given: Genesis) -> str:
 
 
 def _market_differences(held: Market, given: Market) -> Iterator[str]:
-    for term in (*REQUIRED_TERMS, *TERMS, *FAMILY_TERMS):
+    if held._family != given._family:
+        yield f"{held.symbol} is {describe_kind(held)}, not {describe_kind(given)}"
+    for term in (*REQUIRED_TERMS, *TERMS):
         ours, theirs = getattr(held, term), getattr(given, term)
         if ours == theirs:
             continue

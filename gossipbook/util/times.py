@@ -72,12 +72,21 @@ def parse_hours(text: str, *, now: datetime) -> datetime:
     raise UsageError(f"invalid time {text[:60]!r}: {cause}; write +30s, +5m, +1.5h or +1d")
 
 
-def parse_duration(text: str) -> timedelta:
+def parse_duration(text: str, *, or_zero: bool = False) -> timedelta:
     """Parse a positive duration such as 30s, 10m, 2h or 1d. Raises UsageError."""
     match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)([smhd])", text.lower())
-    if match and float(match[1]):
+    if match and (or_zero or float(match[1])):
         return timedelta(**{_UNITS[match[2]]: float(match[1])})
     raise UsageError(f"{text[:60]!r} is not a duration; write 30s, 10m, 2h or 1d")
+
+
+def format_duration(duration: timedelta) -> str:
+    """Write whole seconds as ``parse_duration`` reads them, in the largest unit that fits."""
+    for letter, name in reversed(_UNITS.items()):
+        count, rest = divmod(duration, timedelta(**{name: 1}))
+        if count and not rest:
+            return f"{count}{letter}"
+    return f"{duration.total_seconds():g}s"
 
 
 def restore_plus(text: str) -> str:

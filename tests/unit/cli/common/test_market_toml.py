@@ -1,7 +1,7 @@
 """Funds and trading hours in the TOML of `gossipbook genesis`."""
 
 import re
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -48,10 +48,45 @@ def test_funds_and_hours_are_saved_in_the_network_file_and_printed(tmp_path: Pat
 
 def test_funds_and_hours_in_the_example_toml_work_once_uncommented(tmp_path: Path) -> None:
     path = tmp_path / "example.toml"
-    path.write_text(re.sub(r"(?m)^# (?=\S+ = |\[members]$)", "", EXAMPLE.read_text()))
+    path.write_text(
+        re.sub(r"(?m)^# (?=\S+ = |\[members]$|\[\[markets]]$)", "", EXAMPLE.read_text())
+    )
     market = read_toml(str(path)).market("ETH-USD")
     assert [*market.funds.values()] == [gb.Funds(5, 500), gb.Funds("20.5", 0)]
     assert market.opens == datetime(2030, 1, 31, 8, tzinfo=UTC) and market.patient
+    items, slots = read_toml(str(path)).markets[2:]
+    assert items == gb.Market("ITEM/*", family=True)
+    assert slots == gb.Market("CPU/*", every=timedelta(minutes=15), ahead=96)
+
+
+def make_family(folder: Path, terms: str) -> Result:
+    path = folder / "slots.toml"
+    path.write_text(f'name = "slots"\n[[markets]]\nsymbol = "DAY/*"\n{terms}', "utf-8")
+    return CliRunner().invoke(gossipbook, ["genesis", str(path)])
+
+
+def test_slots_are_saved_in_the_network_file_and_printed(tmp_path: Path) -> None:
+    made = make_family(tmp_path, 'every = "1d"\noffset = "12h"\nahead = 7')
+    terms = {"every": timedelta(days=1), "offset": timedelta(hours=12), "ahead": 7}
+    assert gb.Genesis.load(tmp_path / "slots.network").markets == (gb.Market("DAY/*", **terms),)
+    assert "a family of slots every 1d, 7 ahead, offset 12h" in made.stderr
+
+
+@pytest.mark.parametrize(
+    ("terms", "message"),
+    [
+        ("every = 900", "every of 'DAY/*': '900' is not a duration; write 30s, 10m, 2h or 1d, in"),
+        ("every = 00:15:00", "'00:15:00' is not a duration"),
+        ('every = "0s"', "give whole seconds, up to 366 days"),
+        ('every = "1h"\noffset = "1h"', "less than the period"),
+        ('every = "1h"\nahead = "4"', "give the number of slots"),
+        ("ahead = 4", "give every too"),
+        ('family = "yes"', "give True, or omit it"),
+    ],
+)
+def test_invalid_terms_of_a_family_are_refused(tmp_path: Path, terms: str, message: str) -> None:
+    made = make_family(tmp_path, terms)
+    assert made.exit_code == 2 and message in made.stderr
 
 
 @pytest.mark.parametrize(
