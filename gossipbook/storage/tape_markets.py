@@ -119,5 +119,5 @@ class TapeMarkets:
         self.markets.append(StreamingMarket(market, closed, on_trades, begin=begin))
 
     def _new_interval(self) -> CheckpointInterval:
-        resting = sum(market.resting_count for market in self.markets)
+        resting = sum(market.initial_size for market in self.markets)
         return CheckpointInterval(self._tape.genesis.checkpoint_every, resting)

@@ -1,5 +1,6 @@
 """Reports on the contents of a store or tape, for `audit`, `record` and `replay`."""
 
+from collections import defaultdict
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -15,9 +16,11 @@ from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.peer.offline.signature_check import is_complete
 from gossipbook.peer.offline.stored_peer import StoredPeer
 from gossipbook.replica.checkpoint import Checkpoint, unsigned_certificate
-from gossipbook.services.json_fields import pick
+from gossipbook.services.json_fields import exact, pick
 from gossipbook.storage.sqlite.archive import earlier_copies
 from gossipbook.storage.sqlite.files import absolute
+
+SHOWN_BOOKS = 20  # of the markets of families, which may have thousands
 
 
 def store_verdict(peer: StoredPeer, problems: list[str]) -> str:
@@ -79,7 +82,24 @@ def beginning_fields(
     return {"checkpoint": name, "forgotten_commands": pruned, "on_trust": on_trust}
 
 
+def book_fields(families: Iterable[gb.Book]) -> list[dict[str, Any]]:
+    """Return the best prices of each market in which an order of these families rests."""
+    by_symbol = defaultdict[str, list[gb.BookOrder]](list)
+    for book in families:
+        for order in book.orders:
+            by_symbol[order.order_id.market].append(order)
+    fields = []
+    for symbol, orders in sorted(by_symbol.items()):
+        bid = max((order.price for order in orders if order.side == "buy"), default=None)
+        ask = min((order.price for order in orders if order.side == "sell"), default=None)
+        best = {"best_bid": exact(bid), "best_ask": exact(ask)}
+        fields.append({"market": symbol, **best, "resting": len(orders)})
+    return fields
+
+
 def contents_fields(peer: StoredPeer) -> dict[str, Any]:
+    markets = peer.genesis.markets
+    books = {market.symbol: inspection.replicated_book(peer, market.symbol) for market in markets}
     return {
         "network": peer.genesis.name,
         "network_id": peer.genesis.network_id.hex(),
@@ -99,11 +119,12 @@ def contents_fields(peer: StoredPeer) -> dict[str, Any]:
             {
                 "market": market.symbol,
                 **pick(inspection.market_totals(peer, market.symbol), "commands", "trades"),
-                "resting": inspection.resting_count(peer, market.symbol),
-                "root": peer.book(market.symbol).root.hex(),
+                "resting": len(books[market.symbol].orders),
+                "root": books[market.symbol].root.hex(),
             }
-            for market in peer.genesis.markets
+            for market in markets
         ],
+        "books": book_fields(books[market.symbol] for market in markets if market.family),
         "held_back": len(inspection.held_back_entries(peer)),
         "seals": len(peer.final_seals) if peer.genesis.witnesses else None,
         "unsealed": final_inspection.unsealed_entry_count(peer),
@@ -124,7 +145,7 @@ def show_audit(report: dict[str, Any], ledger_lines: Iterable[str]) -> None:
         for author, heads in sorted(by_author.items())
     ]
     print_lines(table(("author", "entries", "head", ""), rows))
-    show_markets(report["markets"])
+    show_markets(report["markets"], report["books"])
     click.echo(f"frontier root  {report['frontier_root']}")
     click.echo(f"book root      {report['book_root']}")
     show_beginning(report["begins_with"])
@@ -158,8 +179,14 @@ def show_beginning(begins_with: dict[str, Any] | None) -> None:
         click.echo(f"               {signed}; {pruned}")
 
 
-def show_markets(markets: list[dict[str, Any]]) -> None:
+def show_markets(markets: list[dict[str, Any]], books: list[dict[str, Any]]) -> None:
     click.echo()
     rows = [{**market, "root": market["root"][:16]}.values() for market in markets]
     print_lines(table([*markets[0]], rows))
     click.echo()
+    if books:
+        heads = "market", ">best bid", ">best ask", "resting"
+        print_lines(table(heads, [book.values() for book in books[:SHOWN_BOOKS]]))
+        if len(books) > SHOWN_BOOKS:
+            click.echo(f"and {len(books) - SHOWN_BOOKS:,} more, which --json lists")
+        click.echo()

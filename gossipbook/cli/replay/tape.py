@@ -17,6 +17,7 @@ from gossipbook.book.level import Key
 from gossipbook.cli.common.progress import progress
 from gossipbook.cli.common.store_report import (
     beginning_fields,
+    book_fields,
     show_beginning,
     show_markets,
 )
@@ -29,7 +30,10 @@ from gossipbook.storage.tape_markets import TapeMarkets
 from gossipbook.util.csv_writer import CsvWriter
 from gossipbook.util.plurals import plural
 
-TRADE_COLUMNS = "time", "market", "taker", "maker", "price", "quantity", "taker_side"
+TRADE_COLUMNS = (
+    *("time", "market", "taker", "maker", "price", "quantity", "taker_side"),
+    *("taker_ref", "maker_ref"),
+)
 
 
 def is_tape_file(path: str) -> bool:
@@ -81,6 +85,7 @@ def replay_tape(
                 raise gb.StoreError(f"{path}: entry {name} has a bad signature")
             markets.apply(entry)
         digests = markets.finish()
+        books = book_fields(each.book() for each in markets.markets if each.market.family)
     assert tape.end is not None
     root, recorded = book_root(digests), tape.end.book_root
     report: dict[str, Any] = {
@@ -92,6 +97,7 @@ def replay_tape(
             }
             for digest in digests
         ],
+        "books": books,
         "book_root": root.hex(),
         "begins_with": beginning_fields(tape.genesis, tape.checkpoint, on_trust=True),
         "tape": path,
@@ -107,7 +113,7 @@ def replay_tape(
         click.echo(json.dumps(report))
     else:
         click.echo(f"{path}: {tape.end.entries:,} entries of network {tape.genesis.name!r}")
-        show_markets(report["markets"])
+        show_markets(report["markets"], books)
         show_beginning(report["begins_with"])
         click.echo(f"book root      {root.hex()}")
         if root == recorded:

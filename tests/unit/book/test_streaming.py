@@ -1,10 +1,12 @@
 """Streaming replay gives the same results as an engine that keeps the whole history."""
 
 from collections.abc import Iterable
+from datetime import timedelta
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.family_streams import labelled_stream
 from support.repetition import distinct, example_counts
 
 from gossipbook.book.events import Trade
@@ -14,7 +16,7 @@ from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import SELL, Cancellation, Instruction, Placement, Replacement
 from gossipbook.book.repeats import with_call_ids
 from gossipbook.book.streaming import StreamingMarket
-from gossipbook.genesis import SELF_TRADE_POLICIES, Market
+from gossipbook.genesis import SELF_TRADE_POLICIES, Funds, Market
 from gossipbook.identity import PeerId
 
 AUTHORS = [PeerId(bytes([number]) * 32) for number in range(3)]
@@ -70,6 +72,27 @@ def test_streaming_market_matches_engine_trades_totals_and_root(
     assert streaming.totals == engine.totals
     assert streaming.finish().root == engine.digest().root
     assert trades == engine.trades()
+
+
+@pytest.mark.parametrize("has_slots", [False, True], ids=["items", "slots"])
+def test_streaming_family_keeps_labels_and_slot_accounts_across_batches(has_slots: bool) -> None:
+    slots = {"every": timedelta(seconds=1), "ahead": 2, "funds": Funds(60, 6_000)}
+    market = Market("F/*", family=True, **(slots if has_slots else {}))
+    family = market._family if has_slots else None
+
+    def suffixes_at(time_ms: int) -> list[bytes]:
+        if family is None:
+            return [b"a", b"b"]
+        return [family.suffix_of(family.slot_symbol(time_ms, later)) for later in (0, 1)]
+
+    engine, trades = MatchingEngine(market), list[Trade]()
+    streaming = StreamingMarket(market, ClosedOrders(), trades.extend, batch_size=7)
+    for command in labelled_stream(1, 300, suffixes_at, step_ms=20, family=family):
+        engine.apply(*command)
+        streaming.apply(*command)
+    assert streaming.finish().root == engine.digest().root
+    assert trades == engine.trades() and any(trade.maker_ref for trade in trades)
+    assert streaming.book().orders == engine.book().orders
 
 
 def test_closed_order_state_is_kept_across_batches() -> None:

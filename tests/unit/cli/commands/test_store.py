@@ -171,7 +171,7 @@ def test_replayed_tape_reproduces_trades_and_merkle_root(
         [
             trade.time.isoformat(timespec="milliseconds"),
             *map(str, (trade.market, trade.taker, trade.maker, trade.price, trade.quantity)),
-            trade.taker_side,
+            *(trade.taker_side, "", ""),
         ]
         for symbol in ("ONE", "TWO")
         for trade in peer.trades(symbol)

@@ -222,7 +222,7 @@ def test_replay_refuses_to_overwrite_its_tape(store: Path) -> None:
 def test_replay_writes_trades_with_a_decimal_comma(store: Path) -> None:
     run("record", store)
     result = run("replay", f"{store}.tape", "--trades", "-", "--decimal-comma")
-    assert result.stdout.splitlines()[1].endswith(";2,50;10;buy")
+    assert result.stdout.splitlines()[1].endswith(";2,50;10;buy;;")
 
 
 def test_replay_warns_of_tentative_trades_and_can_omit_them(tmp_path: Path) -> None:

@@ -928,3 +928,14 @@ def test_lobster_file_with_the_newest_message_first_is_refused(replay: Replay) -
     assert "t.csv:3: column 't': '1.0' is before" in replay("\n".join(headed)).stderr
     outcome = replay("\n".join(MESSAGES.split()[::-1]))
     assert outcome.status == 2 and "t.csv:2: column 'time': '1.0' is before" in outcome.stderr
+
+
+def test_symbols_of_a_family_have_own_books_and_references_are_reported_as_ignored(
+    replay: Replay,
+) -> None:
+    outcome = replay(
+        "id,symbol,side,price,quantity,ref\n"
+        "A,ITEM/sword,sell,5,1,job-17\nB,ITEM/nail,buy,5,1,\nC,ITEM/sword,buy,5,1,for the club\n"
+    )
+    assert outcome.rows("trades") == ["C A 5 1"]
+    assert re.search("ignored.*ref", outcome.stderr)
