@@ -6,6 +6,7 @@ import click
 
 import gossipbook as gb
 from gossipbook.cli.common.output import STYLES, Line, print_lines, printable
+from gossipbook.cli.prompt.arguments import join_arguments
 from gossipbook.cli.prompt.control_socket import exchange
 
 
@@ -26,7 +27,7 @@ def ask(store: str, command: tuple[str, ...], as_json: bool) -> None:
     Exits with 1 if the command fails, or if no peer answers.
     """
     try:
-        reply = exchange(store, " ".join(" ".join(command).split()))
+        reply = exchange(store, join_arguments(command))
     except gb.UsageError as failure:
         reply = {"error": str(failure)}
     error = reply.get("error")

@@ -1,6 +1,7 @@
 """A series of exports: checks that saved cursors still hold in a ledger, and advances them."""
 
-from collections.abc import Iterator, Mapping
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
 from math import inf
 
 import gossipbook as gb
@@ -11,13 +12,22 @@ from gossipbook.services.json_fields import exact
 
 
 class Series:
-    """The exports that have ``saved`` their cursors. ``keys`` are those of their member, if any."""
+    """The exports that have ``saved`` their cursors. ``keys`` are those of their member, if any,
+    and ``symbols`` the markets of this export.
+    """
 
-    def __init__(self, source: LedgerSource, saved: Cursors, keys: tuple[gb.PeerId, ...]) -> None:
+    def __init__(
+        self,
+        source: LedgerSource,
+        saved: Cursors,
+        keys: tuple[gb.PeerId, ...],
+        symbols: Iterable[str],
+    ) -> None:
         self._source = source
         self._saved = saved
         self._keys = keys
-        self._snapshots = {snapshot.symbol: snapshot for snapshot in source.snapshots}
+        found = map(source.snapshot_of, (*source.snapshots, *saved.next, *symbols))
+        self._snapshots = {snapshot.symbol: snapshot for snapshot in found if snapshot}
         self._is_continued = saved.network != source.state.networks[0]
 
     def start_of(self, symbol: str) -> int:
@@ -31,7 +41,7 @@ class Series:
 
     def check(self, starts: Mapping[str, int]) -> list[str]:
         """Return warnings of how an export from ``starts`` fails to continue the series. Raises
-        UsageError if a saved cursor would skip trades.
+        UsageError if a saved cursor would skip trades, or the export would repeat some.
         """
         warnings = [
             f"the cursor file has {symbol[:40]!r}, but this peer has no such market; check the "
@@ -40,6 +50,7 @@ class Series:
             if symbol not in self._snapshots
         ]
         for symbol, start in starts.items():
+            self._refuse_overlap(symbol)
             if (cursor := self._saved.next.get(symbol)) == start:
                 warnings += self._check_last_trade(symbol, start - 1)
             elif cursor is not None and self.end_of_repeat(symbol, start) is None:
@@ -59,6 +70,16 @@ class Series:
         if self._is_continued and any(map(self._is_lost, self._snapshots.keys() - ends.keys())):
             network = saved.network  # so that the other markets' losses are still detected
         return Cursors(network, member, saved.net, {**saved.next, **ends}, last)
+
+    def _refuse_overlap(self, symbol: str) -> None:
+        """Raise UsageError if a family and one of its markets would each export the same trades."""
+        listed = self._source.listed_symbol
+        for other in self._saved.next.keys() & self._snapshots.keys() - {symbol}:
+            if listed(other) == symbol or listed(symbol) == other:
+                raise gb.UsageError(
+                    f"the cursor file has a cursor of {other}, so exporting {symbol} too would "
+                    f"repeat trades; give --market {shlex.quote(other)}, or choose another file"
+                )
 
     def _is_lost(self, symbol: str) -> bool:
         """Return whether a continuation has lost the trade before a market's cursor."""
@@ -90,7 +111,8 @@ class Series:
         """
         if not snapshot.first <= number < snapshot.end:
             return None
-        reading = Reading(snapshot, Query(start=number, limit=1))
+        whole = self._source.snapshots[self._source.listed_symbol(snapshot.symbol)]
+        reading = Reading(whole, Query(start=number, limit=1))
         try:
             _, trade = next(self._source.trades(snapshot.symbol, reading))
         except gb.HistoryForgotten:

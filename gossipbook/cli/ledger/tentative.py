@@ -8,14 +8,14 @@ ledger's `number`.
 from collections.abc import Iterator, Mapping, Sequence
 
 import gossipbook as gb
-from gossipbook.cli.common.settlement import TradeRow, trade_cells
+from gossipbook.cli.common.settlement import TradeRow, refs_of, trade_cells
 from gossipbook.cli.ledger.source import require_intact
 from gossipbook.genesis import ms_at
 from gossipbook.ledger.query import Query
 from gossipbook.peer import inspection
 from gossipbook.peer.offline.stored_peer import StoredPeer, read_store
 
-TENTATIVE_COLUMNS = (*TradeRow._fields[:-1], "state")
+TENTATIVE_COLUMNS = ["state" if name == "number" else name for name in TradeRow._fields]
 TENTATIVE_WARNING = "these trades are tentative: a late order may change or remove any of them"
 
 
@@ -42,7 +42,7 @@ def tentative_rows(
             if query.before is not None and trade.time >= query.before:
                 break  # without seals, times never decrease
             if _is_selected(trade, query):
-                yield *trade_cells(trade, names), "tentative"
+                yield *trade_cells(trade, names), "tentative", *refs_of(trade)
 
 
 def _is_selected(trade: gb.Trade, query: Query) -> bool:

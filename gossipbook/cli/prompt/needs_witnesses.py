@@ -13,6 +13,8 @@ from gossipbook.transport.address import is_loopback, parse
 
 REFUSED_COMMANDS = {
     "ledger": "no trade is final; `trades` lists the tentative ones, and `fills` your own",
+    "final-fills": "no trade is final; `fills` lists your tentative fills, and `news` the changes",
+    "bill": "no trade is final; `position` sums the tentative ones",
     **dict.fromkeys(
         ("invite", "revoke", "admit", "remove", "replace-key", "demote"),
         f"nobody can approve a change of members; {GET_A_HOST}",

@@ -2,6 +2,7 @@
 
 Markets whose symbols have the same letters form a series, such as MUG-1 and MUG-2. Its rounds are
 in the order of their listing. The trading page applies the same rules, in rounds.js.
+The slots of a family follow each other as rounds do.
 """
 
 from collections import Counter
@@ -49,15 +50,17 @@ class Selection:
         self._doubt = why
 
     def clear_if_ambiguous(self, why: str) -> None:
-        """Like ``clear``, unless the network has only one market."""
-        if len(self._peer.genesis.markets) > 1:
+        """Like ``clear``, unless nothing else could be selected. A whole family takes no order, so
+        it may stay selected too.
+        """
+        if [market.symbol for market in self._peer.genesis.markets] != [self._symbol]:
             self.clear(why)
 
     def choose(self, symbol: str) -> None:
         """Select a market for the user, who stays there if it is over already."""
         states = _states(self._peer)
         self._symbol, self._doubt = symbol, None
-        self._when_over = "stay" if states[symbol] in OVER else "next round"
+        self._when_over = "stay" if self._is_over(symbol) else "next round"
         self._open_at_entry = {listed for listed, state in states.items() if state == "open"}
 
     def begin(self) -> None:
@@ -70,24 +73,39 @@ class Selection:
         else:
             self.choose(_series(states, self.symbol)[-1])
             self._when_over = "any market"
+        self._symbol = self._next_slot() or self._symbol
 
     def follow(self) -> bool:
         """Leave a market that is over for the next round, and return whether there was one."""
-        market = self._peer.genesis.market(self.symbol)
-        if market_state(market, inspection.local_time(self._peer)) not in OVER:
+        if not self._is_over(self.symbol):
             self._when_over = "next round"
             return False
         if self._when_over == "stay":
             return False
+        if slot := self._next_slot():
+            self._symbol, self._when_over = slot, "next round"
+            return True
         states = _states(self._peer)
         candidates = list(states)
         if self._when_over == "next round":
-            rounds = _series(states, self.symbol)
-            later = rounds[rounds.index(self.symbol) + 1 :]
+            listed = inspection.listed_symbol(self._peer, self.symbol)
+            rounds = _series(states, listed)
+            later = rounds[rounds.index(listed) + 1 :]
             candidates = [symbol for symbol in later if symbol not in self._open_at_entry]
         if running := _first_running(states, candidates):
             self._symbol, self._when_over = running, "next round"
         return running is not None
+
+    def _is_over(self, symbol: str) -> bool:
+        market = self._peer.genesis.market(symbol)
+        return market_state(market, inspection.local_time(self._peer)) in OVER
+
+    def _next_slot(self) -> str | None:
+        """Return the next slot to close in the current family, if it has slots and is not over."""
+        family = self._peer.genesis.market(inspection.listed_symbol(self._peer, self._symbol))
+        if not family.every or self._is_over(family.symbol):
+            return None
+        return family.slot(inspection.local_time(self._peer))
 
 
 def old_rounds(peer: PeerView) -> set[str]:

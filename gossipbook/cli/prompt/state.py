@@ -1,6 +1,8 @@
 """The state of a prompt session, which its commands read and change."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+
+import trio
 
 import gossipbook as gb
 from gossipbook.cli.common.output import Names
@@ -9,6 +11,8 @@ from gossipbook.cli.prompt.rounds import Selection
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services.health import why_behind
+
+CERTAIN_WITHIN_S = 30
 
 
 class SessionState:
@@ -56,10 +60,8 @@ class SessionState:
                 f"{why_behind(self.peer)}; ask again after `wait caught-up`"
             )
 
-    def best_prices(self, symbol: str) -> list[str | None]:
-        return [f"{side[0].price:f}" if side else None for side in self.peer.depth(symbol, 1)]
-
     def trade_count(self, symbol: str) -> int:
+        """Return the number of trades under a listed symbol. No peer counts them by suffix."""
         return inspection.market_totals(self.peer, symbol).trades
 
     def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
@@ -68,3 +70,12 @@ class SessionState:
         now = inspection.local_time(self.peer)  # a deferred replay also defers expiries
         alive = [order for order in orders if order.expires is None or order.expires > now]
         return sorted(alive, key=lambda order: (order.time, order.order_id[2:]))
+
+
+async def once_certain[T](read: Callable[[], Awaitable[T]], subject: str) -> T:
+    """Return the result of a read that waits until it is certain. A script must not hang on it."""
+    with trio.move_on_after(CERTAIN_WITHIN_S):
+        return await read()
+    raise gb.GossipbookError(
+        f"{subject} still uncertain after {CERTAIN_WITHIN_S} s; `status` shows what this peer lacks"
+    )

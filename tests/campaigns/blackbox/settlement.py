@@ -182,7 +182,7 @@ class SettlementChecker:
 
     async def _check_net(self, peer: gb.Peer, market: str) -> None:
         """Compare the rows of `trades --net` with the sums of the replay's positions."""
-        rows = net_rows(market, await peer.ledger(market), {}, peer.keys_of)
+        rows = net_rows(await peer.ledger(market), {}, peer.keys_of)
         shown = {row.member_key: (Decimal(row.quantity), Decimal(row.cash)) for row in rows}
         expected = {}
         for keys in {self._reference.keys_of(key) for key in self._reference.commands}:

@@ -63,6 +63,10 @@ alice  ledger
 alice  position
 alice  position final in ONE
 alice  fills
+alice  final-fills
+alice  bill
+alice  last-id
+alice  symbols
 alice  market ONE
 alice  markets
 bob    buy 1 45

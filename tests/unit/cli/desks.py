@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any
 
 import trio
@@ -20,6 +21,9 @@ MARKETS = [
 ]
 MEMBERS = {"alice": ALICE.peer_id, "bob": BOB.peer_id, "carol": CAROL.peer_id}
 GENESIS = gb.Genesis("prompt", MARKETS, members=MEMBERS, witnesses=MEMBERS.values())
+ITEMS = gb.Market("ITEM/*", family=True)
+SLOTS = gb.Market("CPU/*", every=timedelta(minutes=15), ahead=4, funds=gb.Funds(8, 500))
+FAMILIES = gb.Genesis("families", [ITEMS, SLOTS], members=MEMBERS, witnesses=[ALICE.peer_id])
 FAST_LINK = gb.Link(latency=(0.001, 0.001))
 
 

@@ -1,13 +1,14 @@
 """Prompt commands that show markets, books, orders, trades and positions."""
 
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 import click
 
 import gossipbook as gb
 from gossipbook.book.order_book import LADDER_HEADS, ladder_row
-from gossipbook.cli.common.output import Answer, Line, Tone, table
+from gossipbook.cli.common.output import Answer, Line, Tone, quoted, table
 from gossipbook.cli.common.terms import answer_terms, state_of
 from gossipbook.cli.prompt.arguments import (
     COUNT,
@@ -22,23 +23,26 @@ from gossipbook.cli.prompt.arguments import (
     offer_optional,
     order_argument,
 )
-from gossipbook.cli.prompt.ledger_page import answer_ledger
+from gossipbook.cli.prompt.ledger_page import answer_ledger, time_and_market
 from gossipbook.cli.prompt.members import require_not_retired
 from gossipbook.cli.prompt.needs_witnesses import REFUSED_FILTERS
 from gossipbook.cli.prompt.positions import (
+    answer_bill,
     answer_fills,
+    answer_final_fills,
     answer_funds,
     answer_position,
     answer_tentative_fills,
 )
 from gossipbook.cli.prompt.rounds import folded_table
 from gossipbook.cli.prompt.state import SessionState
+from gossipbook.cli.prompt.symbols import answer_symbols, best_prices
 from gossipbook.peer import inspection
 from gossipbook.peer.core.member_lookup import find_key, known_keys
 from gossipbook.peer.core.needs_witnesses import no_finality
 from gossipbook.services.json_fields import market_fields, pick
 from gossipbook.services.recent_trades import read_recent
-from gossipbook.util.plurals import plural
+from gossipbook.util.plurals import counted, plural
 
 optional_market = click.argument(
     "market", required=False, callback=converter(find_market), shell_complete=offer_markets
@@ -54,10 +58,17 @@ async def market(session: SessionState, market: str | None) -> Answer:
     stays in a market that was already over when you selected it.
 
     If there are several markets, a script selects one first, or writes `in SYMBOL`.
+
+    \b
+    market ITEM/sword    any market of the family ITEM/*, also a new one
+    market CPU/next      the slot that closes next; also CPU/next+1, CPU/next-1
     """
     if market is not None:
         session.selection.choose(market)
-    return Answer([Line(f"trading in {session.market}")], {"market": session.market})
+    peer, symbol = session.peer, session.market
+    is_new = not peer.genesis.lists(symbol) and not any(best_prices(peer, symbol))
+    text = f"trading in {symbol}, which has no open order" if is_new else f"trading in {symbol}"
+    return Answer([Line(text)], {"market": symbol})
 
 
 @click.command(cls=Command)
@@ -66,10 +77,13 @@ async def markets(session: SessionState) -> Answer:
     heads = ("", "market", ">tick", ">lot", ">best bid", ">best ask", ">trades", ">own open")
     has_terms = any(market.has_terms for market in session.peer.genesis.markets)
     current, rows, fields = session.selection.current, [], []
+    listed = current and inspection.listed_symbol(session.peer, current)
     for market in session.peer.genesis.markets:
         symbol = market.symbol
-        bid, ask = session.best_prices(symbol)
-        row = market_fields(market.without_terms()) | {
+        bid, ask = best_prices(session.peer, symbol)
+        row = {
+            "market": symbol,
+            **pick(market, "tick_size", "lot_size"),
             "best_bid": bid,
             "best_ask": ask,
             "trades": session.trade_count(symbol),
@@ -77,11 +91,27 @@ async def markets(session: SessionState) -> Answer:
         row["own_open"] = len(session.open_orders(symbol))
         if has_terms:
             row["state"] = state_of(session.peer, market)
-        rows.append(("*" if symbol == current else "", *row.values()))
+        rows.append(("*" if symbol == listed else "", *row.values()))
         fields.append(row | market_fields(market))
     shown_heads = (*heads, "state") if has_terms else heads
-    lines = folded_table(session.peer, shown_heads, rows, "terms", keep=current)
+    lines = folded_table(session.peer, shown_heads, rows, "terms", keep=listed)
+    if any(market.family for market in session.peer.genesis.markets):
+        lines.append(Line("`symbols` lists the markets of a family", "dim"))
     return Answer(lines, {"markets": fields, "current": current})
+
+
+@click.command(cls=Command)
+@click.argument(
+    "family", required=False, callback=converter(find_market), shell_complete=offer_markets
+)
+@click.argument("count", type=COUNT, default=100)
+async def symbols(session: SessionState, family: str | None, count: int) -> Answer:
+    """List the markets of a family that have open orders.
+
+    Without FAMILY, it lists those of all families. COUNT is 100 by default. To open another market,
+    place an order in it.
+    """
+    return answer_symbols(session.peer, family, count)
 
 
 @click.command(cls=Command)
@@ -161,7 +191,12 @@ async def orders(
     total = None  # only a list of all orders is shortened
     shown = session.open_orders(market)
     if which == "all":
-        own = [order_id for order_id in names.own_orders() if market in (None, order_id.market)]
+        own = [
+            order_id
+            for order_id in names.own_orders()
+            if market
+            in (None, order_id.market, inspection.listed_symbol(session.peer, order_id.market))
+        ]
         shown = [order for order_id in own[-count:] if (order := session.peer.order(order_id))]
         heads += ("state",)
         if_empty = "no orders are known"
@@ -172,8 +207,9 @@ async def orders(
     for order in shown:
         price = "market" if order.price is None else order.price
         cells = (names.order(order.order_id), order.order_id.market, order.side, price)
-        rows.append((*cells, order.remaining, order.filled, order.outcome)[: len(heads)])
-    lines = table(heads, rows) if rows else [Line(if_empty, "dim")]
+        row = (*cells, order.remaining, order.filled, order.outcome)[: len(heads)]
+        rows.append((*row, quoted(order.ref)))
+    lines = table((*heads, "?ref"), rows) if rows else [Line(if_empty, "dim")]
     fields = [names.describe_order(order.order_id)[1] for order in shown]
     if total is None:
         return Answer(lines, {"orders": fields})
@@ -204,23 +240,27 @@ async def trades(session: SessionState, count: int, market: str | None) -> Answe
     """
     names, symbol = session.names, market or session.market
     trades, _ = await read_recent(session.peer, symbol, count)
-    total = session.trade_count(symbol)
+    total = session.trade_count(symbol) if session.peer.genesis.lists(symbol) else None
     rows, fields = [], []
     for trade in trades:
         verb = "buys from" if trade.taker_side == "buy" else "sells to"
         taker, maker = names.side(trade.taker), names.side(trade.maker)
         cells = trade.price, trade.quantity, taker, verb, maker, "final" if trade.final else ""
-        rows.append((f"{trade.time:%Y-%m-%d %H:%M:%S}", *cells))
+        refs = quoted(trade.taker_ref), quoted(trade.maker_ref)
+        rows.append((*time_and_market(trade, symbol), *cells, *refs))
         fields.append(names.describe_trade(trade)[1])
-    shown = f"{len(rows):,} of " if total > len(rows) else ""
+    shown = f"the latest {counted(len(rows), 'trade')}"
+    if total is not None:
+        shown = f"{len(rows):,} of " if total > len(rows) else ""
+        shown += f"{total:,} {plural('trade', total)}"
     tones: list[Tone] = ["good" if row["own_side"] else "plain" for row in fields]
     state = "" if session.peer.genesis.witnesses else " (tentative)"
-    lines = [Line(f"{symbol}: {shown}{total:,} {plural('trade', total)}{state}")]
+    lines = [Line(f"{symbol}: {shown}{state}")]
     if trades:
-        heads = ("time (UTC)", ">price", ">quantity", "taker", "", "maker", "")
-        lines += table(heads, rows, tones)
+        heads = ("time (UTC)", "?market", ">price", ">quantity", "taker", "", "maker", "")
+        lines += table((*heads, "?taker's ref", "?maker's ref"), rows, tones)
     report = {"market": symbol, "total": total, "trades": fields}
-    return Answer(lines if total else [Line(f"{symbol}: no trades yet", "dim")], report)
+    return Answer(lines if total or trades else [Line(f"{symbol}: no trades yet", "dim")], report)
 
 
 of_member = click.option(
@@ -307,3 +347,32 @@ async def ledger(session: SessionState, count: int, market: str | None, **filter
     ledger 100 member bob after 2026-01-31
     """
     return await answer_ledger(session.peer, market or session.market, limit=count, **filters)
+
+
+@click.command("final-fills", cls=Command)
+@click.argument("count", type=click.IntRange(1, 10_000), default=20, shell_complete=offer_optional)
+@click.option("--from", "cursor", metavar="CURSOR", help="Where the previous answer ended.")
+@click.option("--after", metavar="TIME", callback=convert_time, help="Begin anew at this time.")
+async def final_fills(
+    session: SessionState, count: int, cursor: str | None, after: datetime | None
+) -> Answer:
+    """List your final fills in all markets, each exactly once.
+
+    COUNT is the number of trades, 20 by default. Each answer ends with a cursor for the next one,
+    which stays valid after a restart.
+    """
+    if cursor is not None and after is not None:
+        raise gb.UsageError("`after` would skip or repeat the fills of a cursor; give one of them")
+    return await answer_final_fills(session.peer, cursor or after, count)
+
+
+@click.command(cls=Command)
+@in_market
+@of_member
+async def bill(session: SessionState, market: str | None, author: gb.PeerId | None) -> Answer:
+    """Sum your final trades in one market, also of a family.
+
+    It waits until your orders are final, and fails after 30 seconds. `member bob` shows bob's bill.
+    `gossipbook trades STORE --net` exports the bills of all members and markets.
+    """
+    return await answer_bill(session.peer, market or session.market, author)

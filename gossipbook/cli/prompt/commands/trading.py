@@ -23,9 +23,10 @@ from gossipbook.cli.prompt.arguments import (
     offer_orders,
     order_argument,
     read_number,
+    read_ref,
     require_open,
 )
-from gossipbook.cli.prompt.state import SessionState
+from gossipbook.cli.prompt.state import SessionState, once_certain
 from gossipbook.peer import inspection
 from gossipbook.services.json_fields import Fields
 
@@ -52,6 +53,9 @@ with_id = click.option(
 @in_market
 @with_expiry
 @with_id
+@click.option(
+    "--ref", metavar="TEXT", callback=converter(read_ref), help="What the order is for; public."
+)
 async def buy(
     session: SessionState,
     amount: str,
@@ -60,6 +64,7 @@ async def buy(
     market: str | None,
     expires: timedelta | None,
     client_id: int | None,
+    ref: str | None,
 ) -> Answer:
     """Place an order; `buy` and `sell` take the same arguments.
 
@@ -70,6 +75,7 @@ async def buy(
     buy 100 market      takes whatever prices the book offers; never rests
     buy 100 50 for 10m  expires in ten minutes, even if your peer is offline
     buy 100 50 id 7     is idempotent: a retry places no second order
+    buy 100 50 ref job  has a reference, which both sides see; ref "two words"
 
     The price is required, so that omitting it never places a market order. Each new id must be
     greater than the previous one.
@@ -81,12 +87,13 @@ async def buy(
             "price": read_number(session, price),
             "quantity": amount,
             "expires": expires,
+            "ref": ref,
         }
         terms |= BY_NAME[kind or "gtc"].arguments
         return await submit(session, gb.LimitOrder(symbol, side, **terms), client_id)
     if word := kind or (expires and "for"):
         raise gb.UsageError(f"a market order takes no {word}: it never rests in the book")
-    return await submit(session, gb.MarketOrder(symbol, side, quantity=amount), client_id)
+    return await submit(session, gb.MarketOrder(symbol, side, quantity=amount, ref=ref), client_id)
 
 
 def explain_order_types(text: str) -> str:
@@ -194,6 +201,13 @@ async def replace(
     if client_id is None or await is_unused(session.peer, client_id):
         require_open(session, order_id)
     return await submit(session, gb.ReplaceOrder(order_id, **changes), client_id)
+
+
+@click.command("last-id", cls=Command)
+async def last_id(session: SessionState) -> Answer:
+    """Show the highest `id` that your key has used."""
+    last = await once_certain(session.peer.last_client_id, "the last id is")
+    return Answer([Line(str(last or "none"))], {"last_client_id": str(last) if last else None})
 
 
 async def is_unused(peer: gb.Peer, client_id: int) -> bool:

@@ -25,6 +25,7 @@ from gossipbook.cli.prompt.state import SessionState
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
 from gossipbook.services.health import why_behind
+from gossipbook.services.recent_trades import read_recent
 
 STATES = ("caught-up", "equal")
 AWAITED = click.Choice(["seconds", "peers", "entries", "trades", "closed", *STATES])
@@ -71,11 +72,12 @@ async def wait(
         text = f"waited {seconds:g} s"
         return Answer([Line(text, "dim")], {"what": text, "waited_s": seconds})
     awaited = find_order(session, value or "") if what == "closed" else value or ""
+    count_trades = None if market is None else await trade_counter(session, market, value or "")
     started_s = trio.current_time()
     has_held = await wait_at_most(
-        session.peer, float(within), lambda: check(session, what, awaited, market)[0]
+        session.peer, float(within), lambda: check(session, what, awaited, count_trades)[0]
     )
-    holds, state = check(session, what, awaited, market)
+    holds, state = check(session, what, awaited, count_trades)
     if not (has_held or holds):  # with `within 0`, this is the only check
         raise gb.UsageError(
             f"timed out after {within} s: {state}; wait longer with `within SECONDS`"
@@ -97,7 +99,29 @@ async def wait_at_most(peer: gb.Peer, limit_s: float, condition: Callable[[], bo
     return not timeout.cancelled_caught
 
 
-def check(session: SessionState, what: str, value: Any, market: str | None) -> tuple[bool, str]:
+async def trade_counter(session: SessionState, symbol: str, value: Any) -> Callable[[], int]:
+    """Return a function that counts a market's trades, at least up to the awaited number.
+
+    A family has one count for all its markets. So the trades of one of them are read, and the final
+    ones are remembered, since the peer may prune them.
+    """
+    peer, count = session.peer, COUNT.convert(value, None, None)
+    if peer.genesis.lists(symbol):
+        return partial(session.trade_count, symbol)
+    earlier, _ = await read_recent(peer, symbol, count)
+    final = {trade.id for trade in earlier if trade.final}
+
+    def count_trades() -> int:
+        retained = peer.trades(symbol, count)
+        final.update(trade.id for trade in retained if trade.final)
+        return len(final.union(trade.id for trade in retained))
+
+    return count_trades
+
+
+def check(
+    session: SessionState, what: str, value: Any, count_trades: Callable[[], int] | None
+) -> tuple[bool, str]:
     """Return whether the condition of a `wait` holds, and a description of the current state."""
     peer = session.peer
     if what == "closed":
@@ -115,8 +139,8 @@ def check(session: SessionState, what: str, value: Any, market: str | None) -> t
             return False, f"{text}, and this peer is still replaying them"
         return is_equal, text if links else "no peer is linked"
     count = COUNT.convert(value, None, None)
-    if market is not None:
-        now = session.trade_count(market)
+    if count_trades is not None:
+        now = count_trades()
     else:
         now = peer.entry_count if what == "entries" else len(peer.peers())
     return now >= count, f"{now:,} of {count:,} {what}"

@@ -88,11 +88,12 @@ async def run_in_thread(*arguments: object) -> Result:
 def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list[gb.Trade]) -> None:
     before = contents(store.parent)
     result = run("trades", store)
+    columns = "id,time,market,buyer,buyer_key,seller,seller_key,price,quantity,value,number"
     assert result.stdout.splitlines() == [
-        "id,time,market,buyer,buyer_key,seller,seller_key,price,quantity,value,number",
+        f"{columns},buyer_ref,seller_ref",
         *(
             f"{trade.id},{trade.time.isoformat(timespec='milliseconds')},{market},"
-            f"{buyer},{KEYS[buyer]},{seller},{KEYS[seller]},{','.join(amounts)},{number}"
+            f"{buyer},{KEYS[buyer]},{seller},{KEYS[seller]},{','.join(amounts)},{number},,"
             for trade, (market, buyer, seller, *amounts), number in zip(
                 trades, EXPECTED_ROWS, [0, 1, 2, 3, 4, 0], strict=True
             )
@@ -176,7 +177,7 @@ def test_blocks_are_loaded_only_as_their_trades_are_needed(
 
     monkeypatch.setattr(StoredLedger, "load", recording_load)
     with ledger_source.open_source(str(store)) as source:
-        stream = source.trades("TEA", source.begin(source.snapshots[0], Query()))
+        stream = source.trades("TEA", source.begin(source.snapshots["TEA"], Query()))
         next(stream)
         assert loaded == [(0, 4), (0, 2), (0, 1)]
         assert len(list(stream)) == 4 and loaded[3:] == [(2, 3)]
@@ -381,7 +382,7 @@ async def test_export_omits_trades_finalized_after_it_began(store: Path) -> None
 
         def read() -> int:
             with ledger_source.open_source(str(store)) as source:
-                stream = source.trades("TEA", source.begin(source.snapshots[0], Query()))
+                stream = source.trades("TEA", source.begin(source.snapshots["TEA"], Query()))
                 next(stream)
                 trio.from_thread.run(deal, peer, peer, "buy", "5", "1")
                 return 1 + len(list(stream))

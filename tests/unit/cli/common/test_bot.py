@@ -11,6 +11,7 @@ import trio
 from support.scenario import GENESIS
 from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
+from unit.cli.desks import ITEMS, SLOTS
 
 import gossipbook as gb
 from gossipbook.cli.common.bot import going_price_ticks, trade_randomly
@@ -165,3 +166,16 @@ async def test_bot_trades_in_a_patient_market_which_refuses_expiries() -> None:
     async with open_alone(genesis) as peer:
         assert await trade_for(5, peer, rate_per_s=5, seed=1)
         assert peer.orders("W1")
+
+
+async def test_bot_trades_its_own_items_and_open_slots_at_the_price_of_an_earlier_slot() -> None:
+    genesis = gb.Genesis("families", [ITEMS, SLOTS], [keypair(1).peer_id])
+    async with open_alone(genesis) as peer:
+        for symbol in ("ITEM/sword", SLOTS.slot(peer.now())):
+            for side in ("buy", "sell"):
+                await peer.submit(gb.LimitOrder(symbol, side, price=20, quantity=1))
+        await trio.sleep(15 * 60)
+        assert [going_price_ticks(peer, market) for market in (ITEMS, SLOTS)] == [None, 20]
+        assert await trade_for(10, peer, rate_per_s=10, seed=1)
+        assert set(peer.symbols("ITEM/*")) == {"ITEM/a", "ITEM/b", "ITEM/c"}
+        assert SLOTS.slot(peer.now()) in peer.symbols("CPU/*")

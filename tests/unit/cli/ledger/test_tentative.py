@@ -67,7 +67,8 @@ def test_rows_have_a_state_in_place_of_a_number(store: Path) -> None:
     ]
     assert "number" not in rows[0] and "warning: these trades are tentative" in result.stderr
     as_json = run("trades", store, "--tentative", "--json").stdout
-    assert [*map(json.loads, as_json.splitlines())] == rows
+    no_refs = {"buyer_ref": None, "seller_ref": None}
+    assert [*map(json.loads, as_json.splitlines())] == [row | no_refs for row in rows]
     assert ";5,0;1;5,0;" in run("trades", store, "--tentative", "--decimal-comma").stdout
 
 

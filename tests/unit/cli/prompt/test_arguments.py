@@ -5,7 +5,7 @@ from support.virtual_time import virtual_time
 from unit.cli.desks import ALICE, BOB, desk
 
 import gossipbook as gb
-from gossipbook.cli.prompt.arguments import as_options, join_times
+from gossipbook.cli.prompt.arguments import as_options, join_arguments, join_times
 from gossipbook.cli.prompt.commands import prompt
 
 pytestmark = virtual_time
@@ -23,6 +23,8 @@ pytestmark = virtual_time
         ("buy 1 2 now", "'now' is not one of 'ioc', 'fok', 'post'"),
         ("buy 1 2 ioc fok", "unexpected extra argument (fok)"),
         ("buy 1 market ioc", "a market order takes no ioc"),
+        ('buy 1 2 ref "a in eth-usd', 'ref "a is not quoted properly; write one word, or'),
+        ('buy 1 2 ref "\\n"', "without control characters"),
         ("cancel", "Missing argument 'ID...|all'"),
         ("cancel x", "you have no order #x; `orders all` lists"),
         ("cancel all 1 in BTC-USD", "write `in` only after `cancel all`"),
@@ -60,10 +62,10 @@ async def test_invalid_line_is_refused_with_remedy(line: str, message: str) -> N
 
 OFFERED = {
     "": list(prompt.commands),
-    "b": ["buy", "book"],
+    "b": ["buy", "book", "bill"],
     "xyz": [],
     "buy 1 ": ["market"],
-    "buy 1 50 ": ["ioc", "fok", "post", "gtc", "in", "for", "id"],
+    "buy 1 50 ": ["ioc", "fok", "post", "gtc", "in", "for", "id", "ref"],
     "buy 1 50 i": ["ioc", "in", "id"],
     "buy 1 50 in ": ["BTC-USD", "eth-usd"],
     "sell 1 50 post in e": ["eth-usd"],
@@ -141,3 +143,26 @@ async def test_member_called_all_has_funds_and_does_not_hide_the_others() -> Non
     async with desk(ALICE, genesis) as alice:
         for line, shown in [("funds All", ["all"]), ("funds all", ["alice", "all"])]:
             assert [row.split()[1] for row in (await alice.output(line))[1:]] == shown
+
+
+# ------------------------------------------------------------------ references
+
+REFERENCES = {
+    "job-17": '"job-17"',
+    "x in eth-usd": '"x in eth-usd"',
+    "--in": '"--in"',
+    'a") \\': '"a\\") \\\\"',
+    "caf\u00e9   #2 bought": '"caf\u00e9 \\u0020 #2 bought"',
+    "\u202e\u2028\u200b\u00a0\U000e0041": '"\\u202e\\u2028\\u200b\\u00a0\\udb40\\udc41"',
+}
+
+
+@pytest.mark.parametrize(("ref", "shown"), REFERENCES.items())
+async def test_reference_is_one_argument_and_is_shown_as_it_can_be_typed(
+    ref: str, shown: str
+) -> None:
+    async with desk(ALICE) as alice:
+        asked = await alice.output(join_arguments(["buy", "1", "5", "ref", ref, "in", "BTC-USD"]))
+        assert asked == [f"#1 (ref {shown}) buy 1.0 at 5.0 in BTC-USD: resting"]
+        await alice.do(f"buy 1 5 ref {shown} in BTC-USD")
+        assert [order.ref for order in alice.peer.orders("BTC-USD")] == [ref, ref]

@@ -14,7 +14,14 @@ APPROVALS = [
     *(f"admit {KEY}", f"remove {KEY}", f"replace-key {KEY} {KEY}", f"demote {KEY}"),
     *("withdraw TEA", "list MUG", "halt TEA", "reopen TEA"),
 ]
-REFUSED = ["ledger", "invite", "revoke", *[line.split()[0] for line in APPROVALS]]
+REFUSED = [
+    "ledger",
+    "final-fills",
+    "bill",
+    "invite",
+    "revoke",
+    *[line.split()[0] for line in APPROVALS],
+]
 
 either_network = pytest.mark.parametrize("genesis", [OPEN, CLOSED], ids=["open", "closed"])
 

@@ -148,7 +148,7 @@ async def test_reads_without_a_link_fail_after_one_wait_unless_they_may_be_stale
 ) -> None:
     started_s, lines = (
         trio.current_time(),
-        ["status", *sorted(READS - {"order", "ledger", "funds"})],
+        ["status", *sorted(READS - {"order", "ledger", "final-fills", "bill", "funds"})],
     )
     pipe = await piped_at_guest(gb.MemoryNetwork(), lines, stale_reads=stale_reads)
     assert trio.current_time() - started_s == pytest.approx(0 if stale_reads else 10, abs=0.5)

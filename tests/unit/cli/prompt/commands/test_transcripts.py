@@ -9,6 +9,7 @@
 Each member who types gets a peer. Output must match exactly, except that "..." stands for any part
 of a line: write it for whatever depends on timing. "|" selects JSON fields instead of the text.
 With REWRITE_TRANSCRIPTS=1, a failing transcript is overwritten; "..." stays where it still matches.
+The transcripts in families/ have a network with a family of items and one of slots.
 """
 
 import json
@@ -20,12 +21,12 @@ from typing import Any
 
 import pytest
 from support.virtual_time import virtual_time
-from unit.cli.desks import ALICE, BOB, CAROL, Desk, linked
+from unit.cli.desks import ALICE, BOB, CAROL, FAMILIES, GENESIS, Desk, linked
 
 import gossipbook as gb
 
 KEYS = {"alice": ALICE, "bob": BOB, "carol": CAROL}
-TRANSCRIPTS = sorted(Path(__file__).parent.glob("transcripts/*.txt"))
+TRANSCRIPTS = sorted(Path(__file__).parent.glob("transcripts/**/*.txt"))
 assert TRANSCRIPTS, "pytest would skip an empty list of cases"
 
 
@@ -37,7 +38,8 @@ async def test_transcript(path: Path) -> None:
     typists, steps = parts[::2], parts[1::2]
     assert steps, "the transcript has no command; begin a line with `alice> `"
     names, played = sorted(set(typists)), comment.splitlines()
-    async with linked(*(KEYS[name] for name in names)) as desks:
+    genesis = FAMILIES if path.parent.name == "families" else GENESIS
+    async with linked(*(KEYS[name] for name in names), genesis=genesis) as desks:
         for name, step in zip(typists, steps, strict=True):
             typed, *expected = step.splitlines()
             output = await output_of(desks[names.index(name)], typed)
