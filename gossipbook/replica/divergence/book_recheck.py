@@ -10,7 +10,7 @@ from itertools import takewhile
 from operator import is_
 from typing import Final, NamedTuple, Protocol
 
-from gossipbook.book.digest import MarketDigest
+from gossipbook.book.digest import PRICE_KEY_BYTES, MarketDigest
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.log.clock import hlc_counter
 from gossipbook.log.entry import MAX_SEQ, Entry, EntryId
@@ -31,8 +31,8 @@ class Damage(NamedTuple):
     """The first difference between a market's state and a replay of its entries.
 
     ``side`` and ``price_ticks`` are None if only the history or an account differs; ``price_ticks``
-    alone is None if only a cached hash of that side differs. ``ours`` is the Merkle root of the
-    live state, and ``right`` that of the replay.
+    alone is None if only a cached hash of that side differs, and in a family. ``ours`` is the
+    Merkle root of the live state, and ``right`` that of the replay.
     """
 
     side: str | None
@@ -162,6 +162,9 @@ def _traded(digest: MarketDigest) -> tuple[int, int, int]:
 
 
 def _first_difference(ours: MerkleTree, right: MerkleTree) -> int | None:
-    """Return the lowest price at which two book sides differ; None if only a cached hash does."""
+    """Return the lowest price at which two book sides differ; None if only a cached hash does. The
+    keys of a family's levels are hashes, which show no price.
+    """
     different = {*ours.items()} ^ {*right.items()}
-    return min((int.from_bytes(price, "big") for price, _ in different), default=None)
+    prices = [int.from_bytes(key) for key, _ in different if len(key) == PRICE_KEY_BYTES]
+    return min(prices, default=None)
