@@ -54,19 +54,19 @@ def endowment_of(author: PeerId, market: Market, holdings: Holdings) -> tuple[in
 
 
 def inherited(
-    holdings: Holdings, market: Market, *, old: PeerId, new: PeerId, resting: Collection[PeerId]
+    holdings: Holdings, market: Market, *, old: PeerId, new: PeerId, active: Collection[PeerId]
 ) -> Holdings:
     """Return the holdings after key ``new`` has replaced key ``old``.
 
     The old key's orders are treated as cancelled. If the new key is unused, it inherits the old
     key's initial funds instead of receiving its own. Otherwise the new key keeps its funds, and
     receives the old key's balance in addition. A key is in use if the market lists it, it has
-    traded, or it is in ``resting``.
+    traded, or it is ``active``: it has a resting order, or an account in a slot.
     """
     inherited, endowments = holdings.get(old, Holding(old)), market.endowments
     if inherited.source is None:
         return holdings
-    if new in holdings or new in endowments or new in resting:
+    if new in holdings or new in endowments or new in active:
         own, (cash, lots) = holdings.get(new, Holding(new)), endowment_of(old, market, holdings)
         heir = Holding(
             own.source, own.cash + cash + inherited.cash, own.lots + lots + inherited.lots

@@ -112,6 +112,22 @@ def require_room(market: Market, approvals: OwnApprovals) -> None:
         )
 
 
+def require_no_own_overlap(market: Market, replica: SealedReplica, own: OwnApprovals) -> None:
+    """Raise UsageError if a new listing and one that the witness has pending would share a symbol.
+    It may agree to another witness's, since rivals that split the witnesses would never be decided.
+    """
+    if is_pending(market, replica):
+        return
+    for other in sorted(own.pending_markets(), key=lambda other: other.symbol):
+        overlaps = market._suffix_of(other.symbol) or other._suffix_of(market.symbol)
+        if overlaps and replica.table.obstacle(other) is None:
+            raise UsageError(
+                f"cannot list {market.symbol}: it overlaps {other.symbol}, whose listing this "
+                f"{own.role} has approved; rename it, or first `withdraw` that approval "
+                "(Peer.withdraw_approvals)"
+            )
+
+
 def _forcible(message: str, effect: str) -> UsageError:
     """Return a refusal that ``force`` overrides. The prompt cannot force a listing, so that advice
     is a note, which only tracebacks show.

@@ -85,7 +85,7 @@ def continue_network(
       patient. Its orders then rest until the halt, unless they expire before the close. A closed
       group stays closed: if you omit ``members``, it keeps those that have not forked, and new
       witnesses join them. The quorum and the interval of checkpoints are kept too, unless you
-      state them.
+      state them. A family may be added, and an existing one keeps its kind and sizes.
     - ``words``: the ``last_word`` of other witnesses.
     - ``accept_loss``: continue with fewer last words than needed. The latest final trades may be
       lost.

@@ -203,7 +203,7 @@ def _holdings() -> Iterator[bytes]:
     traded = decode_market(TRADED).holdings
     yield pack_holdings(traded)
     for new in (WITNESSES[1].author, Keypair.from_seed(b"\x09" * 32).peer_id):
-        yield pack_holdings(inherited(traded, FUNDED, old=OWNER, new=new, resting=()))
+        yield pack_holdings(inherited(traded, FUNDED, old=OWNER, new=new, active=()))
 
 
 def _last_words() -> Iterator[bytes]:

@@ -20,29 +20,29 @@ TRADED = {OLD: Holding(OLD, cash=-30, lots=3)}
 
 
 def test_funds_are_inherited_across_two_key_replacements() -> None:
-    once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
-    twice = inherited(once, MARKET, old=NEW, new=NEWER, resting=())
+    once = inherited(TRADED, MARKET, old=OLD, new=NEW, active=())
+    twice = inherited(once, MARKET, old=NEW, new=NEWER, active=())
     assert twice == {OLD: Holding(None), NEW: Holding(None), NEWER: Holding(OLD, -30, 3)}
     assert [endowment_of(key, MARKET, twice) for key in twice] == [(0, 0), (0, 0), (50, 5)]
 
 
 def test_explicit_funds_override_inherited_endowment() -> None:
-    holdings = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
+    holdings = inherited(TRADED, MARKET, old=OLD, new=NEW, active=())
     assert endowment_of(NEW, Market("X", funds=ROWS | {NEW: Funds(cash=70)}), holdings) == (70, 0)
 
 
 def test_funded_replacement_key_also_receives_the_old_keys_balance() -> None:
     named = Market("X", funds=ROWS | {NEW: Funds(cash=70)})
     expected = {OLD: Holding(None), NEW: Holding(NEW, 20, 8)}
-    assert inherited(TRADED, named, old=OLD, new=NEW, resting=()) == expected
-    assert inherited(TRADED, MARKET, old=OLD, new=NEW, resting=[NEW]) == expected
+    assert inherited(TRADED, named, old=OLD, new=NEW, active=()) == expected
+    assert inherited(TRADED, MARKET, old=OLD, new=NEW, active=[NEW]) == expected
     both_traded = TRADED | {NEW: Holding(NEW, 4, -1)}
-    assert inherited(both_traded, MARKET, old=OLD, new=NEW, resting=())[NEW] == (NEW, 24, 7)
+    assert inherited(both_traded, MARKET, old=OLD, new=NEW, active=())[NEW] == (NEW, 24, 7)
 
 
 def test_funds_are_inherited_only_once() -> None:
-    once = inherited(TRADED, MARKET, old=OLD, new=NEW, resting=())
-    assert inherited(once, MARKET, old=OLD, new=NEWER, resting=()) == once
+    once = inherited(TRADED, MARKET, old=OLD, new=NEW, active=())
+    assert inherited(once, MARKET, old=OLD, new=NEWER, active=()) == once
 
 
 def test_extreme_holdings_survive_encoding_and_decoding() -> None:

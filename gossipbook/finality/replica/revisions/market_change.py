@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from gossipbook.errors import InvalidGenesis
 from gossipbook.genesis import HALTED, TERMS, Funds, Genesis, Market
+from gossipbook.genesis.family import FAMILY_TERMS
 from gossipbook.genesis.market import REQUIRED_TERMS
 from gossipbook.identity import PeerId, short
 from gossipbook.replica.listing import ListMarket
@@ -19,7 +20,7 @@ from gossipbook.replica.listing import ListMarket
 Term: TypeAlias = str | PeerId | None
 """The name of a field of ``Market``, or a key of its table of funds."""
 
-_FIELDS: Final = (*REQUIRED_TERMS, "opens", "closes", "max_open_orders", "patient")
+_FIELDS: Final = (*REQUIRED_TERMS, "opens", "closes", "max_open_orders", "patient", *FAMILY_TERMS)
 _REVISABLE_TERMS: Final = tuple(name for name in TERMS if name != "patient")
 _ALL_FUNDS: Final = "funds"
 """The term of a change that removes all limits. It overlaps the funds of every key."""
@@ -94,8 +95,7 @@ class MarketChange:
         funds: dict[Any, Funds] = {} if _ALL_FUNDS in self.values else dict(market.funds or {})
         funds |= {term: value for term, value in self.values.items() if _is_row(term)}
         funds = {key: amounts for key, amounts in funds.items() if amounts is not None}
-        changed = Market(market.symbol, **fields)._in_family_of(market)
-        return changed._with_funds(funds or None, like=market)
+        return Market(market.symbol, **fields)._with_funds(funds or None, like=market)
 
     def as_listing(self, market: Market) -> ListMarket:
         """Return a listing that makes this change to ``market``, and states as little else as
