@@ -15,8 +15,9 @@ from gossipbook.finality.signing.pruned_orders import PrunedCalls
 from gossipbook.genesis import time_at
 from gossipbook.sim import Cluster
 
+ITEMS = gb.Market("ITEM/*", family=True)
 GENESIS = with_witness_terms(
-    gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO")]), checkpoint_every=4
+    gb.Genesis("pruned", [gb.Market("ONE"), gb.Market("TWO"), ITEMS]), checkpoint_every=4
 )
 FINER = gb.Market("ONE", tick_size="0.5", lot_size="0.1")
 WITNESS, BOT = 0, 1
@@ -62,7 +63,7 @@ def list_then_prune(cluster: Cluster) -> None:
 def continue_in_finer_units(cluster: Cluster) -> None:
     for index in (WITNESS, BOT):
         cluster.crash(index)
-    terms = cluster.genesis.changed(markets=[FINER, gb.Market("TWO")])
+    terms = cluster.genesis.changed(markets=[FINER, gb.Market("TWO"), ITEMS])
     network = cluster.continue_network(WITNESS, terms)
     cluster.heal()
     for index in (WITNESS, BOT):
@@ -110,6 +111,27 @@ def test_retry_of_the_last_pruned_order_must_match_every_field(
     # A continuation drops the closes, one of which may have shortened the expiry.
     for longer in order(expires=2 * HOUR), order():
         assert is_refused(cluster, longer) == (drop_history is not continue_in_finer_units)
+
+
+@pytest.mark.parametrize("time_in_force", ["gtc", "ioc"])
+def test_retry_must_have_the_symbol_and_reference_of_the_pruned_order(
+    cluster: Cluster, time_in_force: str
+) -> None:
+    terms = {"market": "ITEM/a", "ref": "job", "time_in_force": time_in_force}
+    cluster.submit(BOT, order(**terms), 7)
+    prune(cluster)
+    assert not is_refused(cluster, order(**terms))
+    for change in ({"market": "ITEM/b"}, {"ref": "other"}, {"ref": None}):
+        assert is_refused(cluster, order(**terms | change)), change
+
+
+def test_pruned_cancel_that_names_another_item_can_be_retried(cluster: Cluster) -> None:
+    order_id = cluster.submit(BOT, order(market="ITEM/a", ref="job")).order_id
+    stray = gb.CancelOrder(order_id._replace(market="ITEM/b"))
+    cluster.submit(BOT, stray, 7)
+    prune(cluster)
+    assert not is_refused(cluster, stray)
+    assert is_refused(cluster, gb.CancelOrder(order_id))
 
 
 def test_retry_of_a_replaced_order_must_match_only_its_immutable_fields(cluster: Cluster) -> None:

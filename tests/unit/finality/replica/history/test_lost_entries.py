@@ -3,6 +3,7 @@
 import pytest
 from reference.authors import GENESIS, TestAuthor, at, buy
 
+from gossipbook.book.annotated import EntryCommands
 from gossipbook.book.payload import Cancellation, encode_payload
 from gossipbook.finality.replica.history import lost_entries
 from gossipbook.finality.replica.history.lost_entries import (
@@ -15,6 +16,7 @@ from gossipbook.finality.replica.history.lost_entries import (
 from gossipbook.finality.replica.history.pruned import PrunedHistory
 from gossipbook.finality.replica.history.reissue import ReissuedEntry
 from gossipbook.finality.replica.sealable_log import SealableLog
+from gossipbook.genesis import Market
 from gossipbook.log.entry import KIND_COMMANDS
 from gossipbook.util.encoding import decode, encode
 
@@ -56,6 +58,13 @@ def test_entry_after_another_head_or_beyond_the_end_is_void():
     assert is_ruled_out(copy.write(), log)
     log.close(None)
     assert [is_ruled_out(entry, log) for entry in bob.entries] == [False] * 5 + [True]
+
+
+def test_lost_commands_in_a_family_have_their_full_symbols():
+    genesis = GENESIS.changed(markets=[Market("ITEM/*", family=True)])
+    entry = EntryCommands([buy(1)._replace(label=b"axe job"), Cancellation(0, 0, 3, b"bow")])
+    lost = Lost.of(5, *entry.encode(), genesis, is_void=True)
+    assert [command.market for command in lost.commands] == ["ITEM/axe", "ITEM/bow"]
 
 
 def test_record_keeps_commands_until_they_are_reported_and_the_latest_ids_after(monkeypatch):

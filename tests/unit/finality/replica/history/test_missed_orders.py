@@ -14,7 +14,7 @@ import gossipbook as gb
 from gossipbook.book.order_types import FOK, GTC, IOC
 from gossipbook.errors import EncodingError
 from gossipbook.finality.replica.history import pruned
-from gossipbook.finality.replica.history.missed_orders import Gap, MissedOrders
+from gossipbook.finality.replica.history.missed_orders import Gap, MissedOrders, _Order
 from gossipbook.sim import Cluster, peer_key
 from gossipbook.util.encoding import encode
 
@@ -319,3 +319,15 @@ def test_rejection_at_the_cap_is_not_mistaken_for_another_after_state_sync():
 
 def test_gap_that_was_stored_without_its_cap_flag_has_no_cap():
     assert Gap.decode(b"3 5 7 9 0 1 1") == Gap(3, 5, 7, 9, False, has_funds=True, has_hours=True)
+
+
+def test_stored_missed_orders_keep_their_labels():
+    owner, family = peer_key(MEMBER), gb.Market("ITEM/*", family=True)
+    labels = [b"axe job 17", b"bow"]
+    orders = [_Order(seq, 0, 0, 5, 1, IOC, 0, 9, 0, True, labels[seq]) for seq in range(2)]
+    missed = MissedOrders(owner, family, Gap(0, 0, 0, 10, False), orders, [])
+    restored = MissedOrders.decode(missed.encode(), owner)
+    found = [(status.order_id.market, status.ref) for status in restored.statuses()]
+    assert found == [("ITEM/axe", "job 17"), ("ITEM/bow", None)]
+    asked = [gb.OrderId(symbol, owner, 0, 0) for symbol in ("ITEM/axe", "ITEM/*", "ITEM/bow")]
+    assert [*map(restored.includes, asked)] == [True, True, False]

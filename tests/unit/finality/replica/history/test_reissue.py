@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 from reference.authors import GENESIS, TestAuthor, at, buy, sell
 from support.repetition import example_counts
 
-from gossipbook.book.payload import Cancellation, Replacement, decode_calls, encode_payload
+from gossipbook.book.annotated import EntryCommands, decode_entry
+from gossipbook.book.payload import Cancellation, Replacement, encode_payload
 from gossipbook.finality.continuation import inheriting
 from gossipbook.finality.continuation.migration import continue_store, follow
 from gossipbook.finality.replica.history.reissue import ReissuedEntry, ReissueQueue
@@ -35,8 +36,8 @@ class Story:
 
     def write(self, log, *commands, client_id=0):
         self._time_ms += 1
-        payload = encode_payload(commands, [client_id] * len(commands) if client_id else None)
-        return self.logs[log].write(payload=payload, hlc=at(self._time_ms))
+        kind, payload = EntryCommands(commands, [client_id] * len(commands)).encode()
+        return self.logs[log].write(kind=kind, payload=payload, hlc=at(self._time_ms))
 
     def continue_with(self, *included):
         made = continue_store(GENESIS, stored(included), FOUNDER, TERMS)
@@ -70,9 +71,8 @@ class Story:
 
     @property
     def signed(self):
-        return [
-            decode_calls(entry.payload, 2)[0] for entry in self.signer.entries[self.log.length :]
-        ]
+        entries = self.signer.entries[self.log.length :]
+        return [tuple(decode_entry(entry.kind, entry.payload, 2).commands) for entry in entries]
 
 
 def stored(entries):
@@ -172,10 +172,22 @@ def test_call_whose_order_rests_is_inherited_however_old(monkeypatch):
     assert bids(story.run(story.follower(repeat))) == [4]
 
 
+def test_cancel_in_place_of_a_repeat_has_no_reference():
+    story = Story()
+    repeated, other = buy(1)._replace(label=b" job"), buy(2)._replace(label=b" other job")
+    original = story.write(1, repeated, client_id=1)
+    story.continue_with(original)
+    kind, payload = EntryCommands([repeated, other], [1, 2]).encode()
+    unsent = story.logs[2].write(kind=kind, payload=payload, hlc=at(9))
+    book = story.run(story.follower(unsent)).market("AAA").engine.book()
+    assert story.signed[-1] == (Cancellation(0, 1, 0), other._replace(call_id=0))
+    assert sorted(order.ref for order in book.orders) == ["job", "other job"]
+
+
 def test_old_id_follows_its_order_when_another_store_comes_first():
     story = Story()
     unsent = story.write(1, buy(1))
-    old = cancel(unsent)[1:]
+    old = cancel(unsent)[1:3]
     story.continue_with()
     store = story.follower(unsent)
     assert story.run(store, most=0).pruned_history.to_reissue.position_of(old) == old
@@ -194,8 +206,8 @@ def test_id_of_an_unsent_repeat_in_the_first_log_is_followed_unless_it_is_taken(
     if is_taken:
         story.sign(encode_payload([buy(9)]))
     queue = story.run(store).pruned_history.to_reissue
-    assert queue.position_of((0, 0)) == cancel(original)[1:]
-    assert queue.position_of((1, 0)) == ((1, 0) if is_taken else cancel(original)[1:])
+    assert queue.position_of((0, 0)) == cancel(original)[1:3]
+    assert queue.position_of((1, 0)) == ((1, 0) if is_taken else cancel(original)[1:3])
 
 
 def test_checkpoint_keeps_the_call_that_rests_and_not_its_repeat():
