@@ -12,6 +12,17 @@ from gossipbook.genesis.family import family_symbol_of
 from gossipbook.util.times import format_duration, parse_duration
 
 
+def check_families(context: object, param: object, given: str | tuple[str, ...] | None) -> object:
+    """Validate ``--family``, before the other words of an expanded star cause another error."""
+    for symbol in [given] if isinstance(given, str) else given or ():
+        if symbol != family_symbol_of(symbol):
+            raise click.UsageError(
+                f"--family {symbol} does not end with /*; write --family 'ITEM/*', or --family '*' "
+                "for any symbol, in quotes, or the shell replaces the star with names of files"
+            )
+    return given
+
+
 def _read_duration(context: object, param: object, text: str | None) -> timedelta | None:
     return None if text is None else parse_duration(text, or_zero=True)
 
@@ -57,13 +68,8 @@ class SlotOptions:
         if self != SlotOptions():
             raise click.UsageError("--every, --ahead and --offset need --family 'PREFIX/*'")
 
-    def terms_of(self, family: str) -> dict[str, Any]:
-        """Return the arguments of ``Market`` that make this symbol a family."""
-        if family != family_symbol_of(family):
-            raise click.UsageError(
-                f"--family {family} does not end with /*; write --family 'ITEM/*', or --family '*' "
-                "for any symbol, in quotes, or the shell replaces the star with names of files"
-            )
+    def terms(self) -> dict[str, Any]:
+        """Return the arguments of ``Market`` that make it a family."""
         return {"family": True, **asdict(self)}
 
     def words(self) -> list[str]:

@@ -64,12 +64,13 @@ def test_families_with_different_slots_need_a_network_file():
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("peer ann --family notes.txt", "in quotes, or the shell replaces the star"),
+        ("peer ann --family a.txt b.txt", "in quotes, or the shell replaces the star"),
         ("peer ann --market TEA --every 1h", "need --family"),
         ("peer ann --family 'A/*' --ahead 3", "give every too"),
         ("peer ann --family 'A/*' --every 15", "'15' is not a duration"),
         ("peer ann --family '*' --market TEA", "both listed and in the family"),
         ("peer ann --family '*' --network x", "leave out --family"),
+        ("start --as ann --family a.txt", "the shell replaces the star"),
         ("start --as ann --every 1h", "need --family"),
         ("start --as ann --family '*' --market TEA", "give --market or --family"),
         ("start --as ann --family '*' --funds 1 1", "give the family slots"),

@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 import trio
 from support.trio_peers import at_address
-from unit.cli.ledgers import ALICE, BOB, in_virtual_time, rows_of, run
+from unit.cli.ledgers import ALICE, BOB, copy_store, in_virtual_time, rows_of, run
 
 import gossipbook as gb
+
+pytestmark = pytest.mark.long
 
 MARKETS = [
     gb.Market("ITEM/*", family=True),
@@ -132,3 +134,18 @@ def test_audit_and_tape_give_the_same_root_and_books_and_the_references(
     rows = csv.DictReader(trades.read_text().splitlines())
     found = [(row["market"], row["price"], row["taker_ref"], row["maker_ref"]) for row in rows]
     assert [row for row in found if row[0].startswith("ITEM")] == ITEM_TRADES and len(found) == 19
+
+
+def test_continuation_keeps_the_terms_of_a_family_that_the_toml_omits(
+    plain_store: Path, tmp_path: Path
+) -> None:
+    def continued(slot_terms: str) -> str:
+        tables = ['"ITEM/*"', f'"CPU/*"\n{slot_terms}', '"GEM/*"\nfamily = true']
+        terms, head = tmp_path / "next.toml", f'name = "shop"\nwitnesses = ["{ALICE.hex()}"]'
+        terms.write_text("\n[[markets]]\nsymbol = ".join([head, *tables]))
+        return run("continue", copy_store(plain_store, tmp_path / "copy"), terms).stderr
+
+    assert "cannot change" in continued('every = "1h"')
+    assert "GEM/* changes stands for: one market -> a family" in continued("")
+    gems = gb.Market("GEM/*", family=True)
+    assert gb.Genesis.load(tmp_path / "next.network").markets == (*MARKETS, gems)

@@ -164,5 +164,6 @@ async def test_reference_is_one_argument_and_is_shown_as_it_can_be_typed(
     async with desk(ALICE) as alice:
         asked = await alice.output(join_arguments(["buy", "1", "5", "ref", ref, "in", "BTC-USD"]))
         assert asked == [f"#1 (ref {shown}) buy 1.0 at 5.0 in BTC-USD: resting"]
-        await alice.do(f"buy 1 5 ref {shown} in BTC-USD")
-        assert [order.ref for order in alice.peer.orders("BTC-USD")] == [ref, ref]
+        await alice.do(join_arguments([f"buy 1 5 ref {shown} in BTC-USD"]))
+        await alice.do(join_arguments(["buy 1 5", "REF", ref]))
+        assert [order.ref for order in alice.peer.orders("BTC-USD")] == [ref] * 3

@@ -68,11 +68,16 @@ async def test_equal_peers_see_the_item_and_both_references_and_each_position() 
         ]
         _, fields = await alice.do("position")
         held = [(row["market"], row["cash"]) for row in fields["positions"]]
-        assert held == [("ITEM/nail", "15"), ("ITEM/sword", "900")]
+        assert held == [("ITEM/nail", "15"), ("ITEM/sword", "900")] and "incomplete" not in fields
         _, offered = alice.session.complete("book in item/s")
         assert [item.value for item in offered] == ["ITEM/sword"]
         with pytest.raises(gb.UsageError, match="1 of 2 trades"):
             await alice.do("wait trades 2 in ITEM/nail within 1")
+        for side in ("buy", "sell"):
+            await alice.peer.submit([gb.LimitOrder("ITEM/pin", side, price=1, quantity=1)] * 50)
+        _, fields = await alice.do("position")
+        assert [row["market"] for row in fields["positions"]] == ["ITEM/pin"]
+        assert fields["incomplete"] == ["ITEM/*"]
 
 
 async def test_final_fills_of_all_markets_come_once_and_pruned_trades_still_count() -> None:
