@@ -24,6 +24,7 @@ SlotTotals: TypeAlias = Mapping[bytes, Traded]
 NO_SLOTS: Final[SlotTotals] = MappingProxyType({})
 
 _AMOUNT_BYTES: Final = (16, 16, 32, 32)
+_AMOUNT_LIMIT: Final = 1 << 255  # a root hashes each amount as 32 signed bytes
 _ROW: Final = Struct(">32s16s16s32s32s")
 
 
@@ -66,6 +67,8 @@ def _decode_slot(item: object) -> tuple[bytes, Traded]:
             traded = {}
             for author, *amounts in _ROW.iter_unpack(rows):
                 bought, sold, spent, received = map(int.from_bytes, amounts)
+                if not 0 < max(bought, sold, spent, received) < _AMOUNT_LIMIT:
+                    raise EncodingError("an author's totals in a slot are empty or out of range")
                 traded[PeerId(author)] = bought, sold, spent, received
             if len(traded) * _ROW.size == len(rows) and [*traded] == sorted(traded):
                 return suffix, traded

@@ -109,6 +109,20 @@ def test_snapshot_has_only_the_newest_slots_and_older_ones_take_no_order():
     assert engine.keeps_accounts_of(slot(4)) and engine.totals_in(slot(4), ANN) == (0, 1, 0, 3)
 
 
+def test_order_that_is_sealed_after_the_close_of_its_slot_is_rejected():
+    engine = MatchingEngine(CPU)
+    engine.apply((ANN, 0, 0), order(BUY, 0, order_type=IOC, expires_ms=0), START_MS, close_ms(0))
+    assert engine.events(0)[0].reason == "market-closed"
+
+
+def test_successor_hashes_the_trades_since_the_last_digest():
+    trade_in(engine := MatchingEngine(CPU), 0, START_MS)
+    engine.digest()
+    trade_in(engine, 0, START_MS)
+    snapshot, successor = engine.rotate()
+    assert successor.digest() == MatchingEngine(CPU, begin=snapshot).digest()
+
+
 def test_trades_from_a_fast_clock_close_no_open_slot():
     market = Market("CPU/*", every=timedelta(seconds=1), funds=Funds(1, 9))
     engine, family = MatchingEngine(market), market._family
@@ -158,9 +172,11 @@ def test_replacing_key_takes_over_the_totals_of_each_slot():
         [b"1"],
         [[b"1", b""]],
         [[b"1", bytes(127)]],
-        [[b"1", bytes(256)]],
-        [[b"1", BOB + bytes(96) + ANN + bytes(96)]],
-        [[b"2", bytes(128)], [b"1", bytes(128)]],
+        [[b"1", ANN + bytes(96)]],
+        [[b"1", ANN + b"\x80" * 96]],
+        [[b"1", b"\1" * 256]],
+        [[b"1", BOB + b"\1" * 96 + ANN + b"\1" * 96]],
+        [[b"2", b"\1" * 128], [b"1", b"\1" * 128]],
     ],
 )
 def test_malformed_totals_are_refused(items):
