@@ -24,6 +24,8 @@ def level_of(data: bytes) -> int:
     match _decoded(data, MAX_BYTES):
         case [7 | 8 | 9, _]:
             return 2
+        case [4, [*market], _] if len(market) == 12:  # a family, which release 0.6 ignores
+            return 3
         case [4, [*market], _] if len(market) > 7:
             return 2
     return 1

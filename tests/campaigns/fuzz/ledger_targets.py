@@ -7,6 +7,7 @@ need not be canonical. But accepted input must be usable: no later step may rais
 from base64 import b64encode
 from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
 from itertools import pairwise
 
 from support.message_examples import LEDGER_BLOCK, SEALED, UPGRADED, WITNESSES
@@ -41,17 +42,24 @@ FUNDED = Market(
 )
 
 
-def _traded() -> bytes:
-    engine = MatchingEngine(FUNDED)
-    engine.apply((OWNER, 0, 0), Placement(0, SELL, price=100, quantity=5, order_type=GTC), 1_000)
-    engine.apply(
-        (WITNESSES[1].author, 0, 0), Placement(0, BUY, price=100, quantity=2, order_type=GTC), 1_000
-    )
+ITEMS = Market("ITEM/*", family=True)
+SLOTS = Market("CPU/*", every=timedelta(minutes=1), ahead=2, funds=FUNDED.funds)
+SLOT_NAMES = b"1970-01-01T00:01", b"1970-01-01T00:02"
+
+
+def traded(market: Market, *labels: bytes, expires_ms: int = 0) -> bytes:
+    """Return a market's checkpoint section after a trade and a resting order with each label."""
+    engine, buyer = MatchingEngine(market), WITNESSES[1].author
+    for seq, label in enumerate(labels):
+        offer = Placement(0, SELL, 100, 5, GTC, expires_ms, label=label)
+        engine.apply((OWNER, seq, 0), offer, 1_000)
+        engine.apply((buyer, seq, 0), offer._replace(side=BUY, quantity=2), 1_000)
     return engine.snapshot()
 
 
-TRADED = _traded()
+TRADED = traded(FUNDED, b"")
 """The checkpoint section of the market ``FUNDED``, containing a resting order and holdings."""
+TRADED_SLOTS = traded(SLOTS, SLOT_NAMES[0] + b" job", SLOT_NAMES[1], expires_ms=60_000)
 
 
 def rows(data: bytes) -> None:
@@ -62,12 +70,15 @@ def rows(data: bytes) -> None:
     except EncodingError:
         return
     assert 0 < found.count <= MAX_ROWS, "too many trades for a block"
-    assert {len(column) for column in columns} == {found.count}
+    filled = columns if columns.maker_labels else columns[:-2]
+    assert {len(column) for column in filled} == {found.count}
     places = sorted({0, found.count // 2, found.count - 1})
     for place, trade in zip(places, map(found.trade, places), strict=True):
         for author in (trade.taker.author, trade.maker.author):
             assert place in found.places_of(author)
-    if max(map(max, columns[2:])) <= MAX_INTEGER:
+        if suffix := found.market._suffix_of(trade.market):
+            assert place in found.places_in(suffix)
+    if max(map(max, columns[2:-2])) <= MAX_INTEGER:
         again = Rows.decode(encode_rows(found.market, found.first, columns))
         assert (again.market, again.first, again.columns) == (found.market, found.first, columns)
 
@@ -153,6 +164,28 @@ def holdings(data: bytes) -> None:
     engine = MatchingEngine(FUNDED, begin=part)
     assert found.encode() == part == engine.snapshot(), "accepted a non-canonical encoding"
     assert all(engine.available(author) is not None for author in found.holdings)
+
+
+def family(data: bytes) -> None:
+    """Check that the labels and slot totals of a market's section are canonical, and that an engine
+    can hash them, read them and pass them on. ``data`` is the section's last item.
+    """
+    *fields, _ = decode(TRADED_SLOTS, max_size=len(TRADED_SLOTS))
+    part = encode([*fields, 0]).removesuffix(encode(0)) + data
+    try:
+        found = decode_market(part)
+    except EncodingError:
+        return
+    if found.holdings:  # a byte string, which has a target of its own
+        return
+    assert found.encode() == part, "accepted a non-canonical encoding"
+    for market in FUNDED, ITEMS, SLOTS:
+        engine = MatchingEngine(market, begin=part)
+        assert engine.digest() == engine.successor().digest() and str(engine.book().orders)
+        assert decode_market(engine.snapshot()).labels == found.labels, "a label is lost"
+    for slot, authors in decode_market(engine.snapshot()).slots.items():
+        assert authors == found.slots[slot]
+        assert all(engine.available(author, 0, slot) is not None for author in authors)
 
 
 def missed(data: bytes) -> None:

@@ -8,10 +8,21 @@ import io
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 
-from campaigns.fuzz.ledger_targets import EXTENDED, FUNDED, OWNER, ROWS, TRADED
+from campaigns.fuzz.ledger_targets import (
+    EXTENDED,
+    FUNDED,
+    ITEMS,
+    OWNER,
+    ROWS,
+    SLOT_NAMES,
+    SLOTS,
+    TRADED,
+    TRADED_SLOTS,
+)
 from campaigns.fuzz.pool import pool_of
 from campaigns.fuzz.scenarios import scripts
 from campaigns.fuzz.script import ATTACKERS, MEMBERS_ONLY
@@ -36,6 +47,7 @@ from support.scenario import trade
 from support.tiny_windows import tiny_windows
 
 import gossipbook as gb
+from gossipbook.book.annotated import EntryCommands
 from gossipbook.book.holdings import inherited, pack_holdings
 from gossipbook.book.order_types import IOC, POST_ONLY
 from gossipbook.book.payload import BUY, SELL, Cancellation, Placement, Replacement, encode_payload
@@ -56,7 +68,7 @@ from gossipbook.storage.tape import write_tape
 from gossipbook.transport import join_frames
 from gossipbook.transport.framing import framed
 from gossipbook.transport.handshake import Hello, encode_proof, encode_refusal
-from gossipbook.util.encoding import encode
+from gossipbook.util.encoding import decode, encode
 
 ORDERS = (
     Placement(0, BUY, price=100, quantity=3, order_type=POST_ONLY, expires_ms=1 << 40),
@@ -113,6 +125,8 @@ REVISIONS = (
     b"revision BBB 0.5 1 allow\nhours 1767225600000 1767229200000\nfunds * 5 500.5",
     b"revision AAA 1 1 allow\nfunds %b 5 0\nhours 0 1" % OWNER.hex().encode(),
     b"revision AAA 1 1 allow\nmax-open-orders 10000",
+    b"revision ITEM/* 1 1 allow\nfamily 0 0 0\nrevision * 1 1 allow",
+    b"revision CPU/* 1 1 allow\ncap 5\nfamily 900000 96 1000\nfunds * 8 500",
 )
 
 
@@ -172,6 +186,8 @@ def _geneses() -> Iterator[bytes]:
     ).encode()
     patient = [replace(CAPPED, patient=True), gb.Market("X", patient=True)]
     yield gb.Genesis("patient", patient, [OWNER], witnesses=[OWNER]).encode()
+    families = [ITEMS, SLOTS, gb.Market("*", family=True), gb.Market("CPU/spot")]
+    yield gb.Genesis("families", families, [OWNER], witnesses=[OWNER]).encode()
 
 
 def _statements() -> Iterator[bytes]:
@@ -189,14 +205,15 @@ def _listings() -> Iterator[bytes]:
             yield from (encode_listing(market, GENESIS), encode([3, market.fields()]))
     for changes in ({}, {"tick_size": "0.5"}, {"funds": None}, {"opens": None, "closes": None}):
         yield encode_listing(replace(FUNDED, **changes), GENESIS)
-    yield encode_listing(CAPPED, GENESIS)
+    for market in CAPPED, ITEMS, SLOTS, replace(SLOTS, offset=timedelta(seconds=7), funds=None):
+        yield encode_listing(market, GENESIS)
 
 
 def _approvals() -> Iterator[bytes]:
     other = WITNESSES[1].author
     level_1 = [0, other, 1], [1, other], [2, OWNER, other], [4, FUNDED.fields(), 1], [5, 2]
     level_2 = [7, other], [8, b"BBB"], [9, OWNER], [4, CAPPED.fields(), 1]
-    return map(encode, [*level_1, *level_2])
+    return map(encode, [*level_1, *level_2, [4, SLOTS.fields(), 0]])
 
 
 def _holdings() -> Iterator[bytes]:
@@ -225,6 +242,17 @@ def _payloads() -> Iterator[bytes]:
 def _annotated_payloads() -> Iterator[bytes]:
     for digest in 0, 7, 2**32 - 1:
         yield encode([encode_payload(ORDERS, [7] * len(ORDERS)), [digest] * len(ORDERS)])
+    for suffix in b"", b"sword", SLOT_NAMES[0]:
+        offer = Placement(0, SELL, 5, 1, POST_ONLY, 60_000, label=suffix + " jöb 7".encode())
+        changes = [command._replace(target_seq=1, label=suffix) for command in ORDERS[2:]]
+        commands = [ORDERS[0], offer, ORDERS[1]._replace(side=BUY, label=suffix), *changes]
+        for digests in [], [7] * len(commands):
+            yield EntryCommands(commands, [7] * len(commands), digests).encode()[1]
+
+
+def _family_fields() -> Iterator[bytes]:
+    labels, slots = decode(TRADED_SLOTS, max_size=len(TRADED_SLOTS))[-1]
+    return map(encode, ([labels, slots], [b"", slots[:1]], [b"\nsword j\xc3\xb6b", []]))
 
 
 def _seals() -> Iterator[bytes]:
@@ -266,6 +294,10 @@ def _trade_rows() -> Iterator[bytes]:
     for spread in (1, 1 << 8, 1 << 16, 1 << 40):  # each width of a column
         columns = TradeColumns(takers, makers, *[[7, 7 + spread, 8]] * 14)
         yield encode_rows(SEALED.markets[0], spread, columns._replace(taker_sides=[0, 1, 0]))
+    for market, suffix in (SEALED.markets[0], b""), (ITEMS, b"sword"), (SLOTS, SLOT_NAMES[0]):
+        labels = [suffix + b" job", suffix, suffix], [suffix, suffix, suffix + b" rack 7"]
+        columns = TradeColumns(takers, makers, *[[1, 0, 1]] * 14, *labels)
+        yield encode_rows(market.without_terms(), 0, columns)
 
 
 def _blocks() -> Iterator[bytes]:
@@ -300,6 +332,7 @@ def _missed() -> Iterator[bytes]:
         orders = [b"0 0 0 100 5 %d 0 7 2 0" % order_type, b"5 1 1 99 3 %d 9 8 0 1" % order_type]
         gap = b"1 3 %d 10 %d" % (order_type - 1, order_type % 2)
         yield encode([SEALED.markets[0].fields(), gap, orders, changes[:order_type]])
+    yield encode([SLOTS.fields(), gap, orders, changes, b"%b job\n%b" % SLOT_NAMES])
 
 
 def _local_metadata() -> Iterator[bytes]:
@@ -308,6 +341,7 @@ def _local_metadata() -> Iterator[bytes]:
     anchors = [[b"AAA", pack_references(EXTENDED.extension.ledgers[0].roots[:1])]]
     for missed in _missed():
         yield encode([1, b"", closed, [3, 0, b"late"], encode([[missed], anchors])])
+    yield encode([1, b"", [*closed, b" job"]])
     yield encode([1, b"", encode([[], [[b64encode(encode([5, 2])), b""]]])])
 
 
@@ -396,6 +430,7 @@ _SEEDS: dict[str, Callable[[], Iterable[bytes]]] = {
     "checkpoint": _checkpoints,
     "metadata": _local_metadata,
     "holdings": _holdings,
+    "family": _family_fields,
     "missed": _missed,
     "revisions": lambda: REVISIONS,
     "salvage": _salvaged,

@@ -21,6 +21,8 @@ from campaigns.fuzz import ledger_targets, script
 from campaigns.fuzz.draws import Draws
 from reference.approvals import meaning_of
 from reference.authors import GENESIS
+from reference.families import is_label
+from reference.matching import NaiveMarket
 from support.approvals import decoded_meaning
 from support.geneses import with_witness_terms
 
@@ -213,8 +215,11 @@ def listing(data: bytes) -> None:
         case _:
             return
     assert encode(fields) == data, "accepted a non-canonical encoding"
+    old, part = ledger_targets.FUNDED, ledger_targets.TRADED
+    if market.family:
+        old, part = ledger_targets.SLOTS, ledger_targets.TRADED_SLOTS
     try:
-        begin = revised(ledger_targets.TRADED, ledger_targets.FUNDED, market, sealed_ms=9_000)
+        begin = revised(part, old, market, sealed_ms=9_000)
     except UsageError:
         begin = b""  # not a valid revision, so try it as a new symbol
     engine = MatchingEngine(market, begin=begin)
@@ -258,13 +263,24 @@ def payload(data: bytes) -> None:
 
 
 def annotated(data: bytes) -> None:
-    """Check that an annotated payload is canonical, and has a digest for each command."""
+    """Check that an annotated payload is canonical, has only the labels that the specification
+    allows, and that its commands can be matched and read in any kind of market.
+    """
     try:
         decoded = decode_entry(KIND_ANNOTATED, data, 2)
     except EncodingError:
         return
     assert decoded.encode() == (KIND_ANNOTATED, data), "accepted a non-canonical encoding"
-    assert len(decoded.digests) == len(decoded.commands), "a command without a digest"
+    assert len(decoded.digests) in (0, len(decoded.commands)), "a command without a digest"
+    for command in decoded.commands:
+        assert is_label(command.label, of_order=type(command) is Placement), "an invalid label"
+    for market in ledger_targets.FUNDED, ledger_targets.ITEMS, ledger_targets.SLOTS:
+        engine, naive = MatchingEngine(market), NaiveMarket(market)
+        for index, command in enumerate(decoded.commands):
+            engine.apply((AUTHOR, 1, index), command, 1_000)
+            naive.apply((AUTHOR, 1, index), command, 1_000)
+        assert engine.digest().root == naive.root(), "the engine differs from the reference"
+        assert str(engine.commands()) and engine.successor().snapshot() == engine.snapshot()
 
 
 def row(data: bytes) -> None:
@@ -559,6 +575,7 @@ TARGETS: dict[str, Target] = {
     "checkpoint": Target(ledger_targets.checkpoint, 2_048, 20),
     "metadata": Target(ledger_targets.metadata, 1_024, 20),
     "holdings": Target(ledger_targets.holdings, 512, 10),
+    "family": Target(ledger_targets.family, 1_024, 20),
     "missed": Target(ledger_targets.missed, 512, 20),
     "revisions": Target(ledger_targets.revisions, 256, 10),
     "salvage": Target(ledger_targets.salvage, 512, 10),

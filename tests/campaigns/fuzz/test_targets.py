@@ -176,11 +176,12 @@ STRUCTURED: dict[str, st.SearchStrategy[bytes]] = {
     "revisions": st.lists(
         st.builds(
             "revision {} {} {} {}".format,
-            st.sampled_from(("AAA", "BBB", "aaa", "?")),
+            st.sampled_from(("AAA", "BBB", "aaa", "?", "*", "CPU/*")),
             *[st.sampled_from(("1", "0.01", "3", "1e400", "0", "NaN"))] * 2,
             st.sampled_from(("allow", "cancel-both", "never")),
         )
         | st.builds("hours {} {}".format, TERM_WORDS, TERM_WORDS)
+        | st.builds("family {} {} {}".format, *[TERM_WORDS | st.just("60000")] * 3)
         | st.builds("max-open-orders {}".format, TERM_WORDS)
         | st.builds("funds {} {} {}".format, st.sampled_from(("*", "00")), TERM_WORDS, TERM_WORDS),
         max_size=4,
