@@ -367,6 +367,7 @@ class NaiveMarket:
             or new in self.draws_on
             or any(self.gained(new))
             or any(order.key[0] == new for order in self.resting)
+            or any(new in rows for rows in self.slot_totals().values())
         )
         self.transfers.append(Transfer(old, new, self.gained(old)))
         if is_fresh and old not in self.retired:

@@ -17,21 +17,15 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 from reference.authors import TestAuthor, at
-from support.payloads import LIMIT, instructions
+from support.payloads import LIMIT, labelled_instructions
 from support.repetition import example_counts
 from support.store_files import folder_in_memory
 
 import gossipbook as gb
+from gossipbook.book.annotated import decode_entry
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC
-from gossipbook.book.payload import (
-    BUY,
-    SELL,
-    Instruction,
-    Placement,
-    decode_payload,
-    encode_payload,
-)
+from gossipbook.book.payload import BUY, SELL, Instruction, Placement
 from gossipbook.cli.app import gossipbook
 from gossipbook.market_data import Candles, Depth, Positions, columns
 from gossipbook.peer.core.view import PeerView
@@ -43,20 +37,21 @@ MARKETS = [
     gb.Market("TEA", "0.01", "0.001"),
     gb.Market("LONG", "0.000000000000000001", "0.000000000000000001", "cancel-both"),
     gb.Market("LARGE", LIMIT, LIMIT, "cancel-resting"),
+    gb.Market("ITEM/*", family=True),
 ]
 GENESIS = gb.Genesis("readable", MARKETS)
 TIMES = st.sampled_from([40_000 << 16, at(0), at(500)])
 """Entry timestamps. A device without a clock battery boots in 1970, and is set later."""
 
 RESTING = [
-    Placement(market, side, price=price, quantity=3, order_type=GTC)
+    Placement(market, side, price=price, quantity=3, order_type=GTC, label=b"a")
     for market in range(len(MARKETS))
     for side, price in ((BUY, 1), (SELL, 2))
 ]
 """Both authors' initial orders, so that later commands have something to match or amend."""
 
 entries = st.tuples(
-    st.integers(1, 2), TIMES, st.lists(instructions(len(MARKETS)), min_size=1, max_size=8)
+    st.integers(1, 2), TIMES, st.lists(labelled_instructions(len(MARKETS)), min_size=1, max_size=8)
 )
 
 
@@ -73,12 +68,13 @@ def test_any_valid_payload_is_readable_through_queries_and_cli(
         with closing(LogFile(store, GENESIS, authors[1].author)) as file:
             file.load()
             for number, hlc, commands in written:
-                payload = encode_payload(commands)
-                assert decode_payload(payload, len(MARKETS)) == tuple(commands)
-                file.append(Write([authors[number].write(hlc=hlc, payload=payload)]))
+                entry = authors[number].write(*commands, hlc=hlc)
+                assert [*decode_entry(entry.kind, entry.payload, len(MARKETS)).commands] == commands
+                file.append(Write([entry]))
         peer = read_store(store)
-        for market in MARKETS:
-            read_market(peer, market.symbol)
+        items = {record.command_id.market for record in peer.commands("ITEM/*") if str(record)}
+        for symbol in {*(market.symbol for market in MARKETS), *items} - {"ITEM/*"}:
+            read_market(peer, symbol)
         read_files(store, peer.root)
 
 
@@ -126,7 +122,7 @@ def read_files(store: Path, root: bytes) -> None:
 
 
 @pytest.mark.long
-@given(st.lists(instructions(1), min_size=1, max_size=20))
+@given(st.lists(labelled_instructions(1), min_size=1, max_size=20))
 def test_events_carried_by_a_checkpoint_print_pickle_and_aggregate(
     commands: list[Instruction],
 ) -> None:
