@@ -17,6 +17,7 @@ from compatibility.vectors.files import market_state
 from reference.authors import START_MS
 from second_peer.flow import Author, make_genesis
 from second_peer.process import NodePeer, listener_pem, open_node_peer
+from second_peer.stories import dial
 from support.repetition import soak_except
 
 import gossipbook as gb
@@ -142,10 +143,6 @@ class MixedNetwork:
             for market, theirs in zip(self.genesis.markets, books["markets"], strict=True):
                 assert market_state(peer.replica, market) == theirs, market.symbol
             assert peer.root.hex() == books["root"]
-
-
-async def dial(node: NodePeer, peer: gb.Peer) -> None:
-    await node("dial", port=peer.address.rpartition(":")[2])
 
 
 async def submit(peer: gb.Peer, items: list[list[int]]) -> None:

@@ -4,13 +4,11 @@ import shutil
 from pathlib import Path
 from random import Random
 
-import cbor2
 import pytest
-import trio
 from campaigns.simulated.repeats import History, draw_market
-from compatibility.vectors.files import market_state
 from reference.authors import START_MS, TestAuthor
-from second_peer.process import NodePeer, open_node_peer
+from second_peer.process import NodePeer
+from second_peer.stories import agreed_outcomes, dial, run, sign_copies
 from support.repetition import repeated
 
 import gossipbook as gb
@@ -21,39 +19,6 @@ pytestmark = [
 ]
 
 TAG = 2**44 + 0x0102
-POLL_S = 0.1
-
-
-def run(genesis: gb.Genesis, folder: Path, story) -> None:
-    """Play a story with a Python peer whose key is 1, and an unlinked Node.js peer."""
-
-    async def main() -> None:
-        key, file = TestAuthor(1).keypair, folder / "network"
-        genesis.save(file)
-        with trio.fail_after(120):
-            async with (
-                gb.open_peer(genesis, key, transport=gb.TlsTransport("127.0.0.1:0")) as peer,
-                open_node_peer(file, TestAuthor(4).keypair) as node,
-            ):
-                await story(peer, node)
-                assert not (await node("status"))["closed"]
-
-    trio.run(main)
-
-
-async def dial(node: NodePeer, peer: gb.Peer) -> None:
-    await node("dial", port=peer.address.rpartition(":")[2])
-
-
-async def agreed_outcomes(peer: gb.Peer, node: NodePeer) -> list[int]:
-    """Wait for equal frontiers, compare the markets, and return the outcome bytes."""
-    while peer.frontier_root.hex() != (await node("status"))["frontier"]:
-        await trio.sleep(POLL_S)
-    await peer.wait_until_caught_up()
-    books = await node("books")
-    assert [market_state(peer.replica, each) for each in peer.genesis.markets] == books["markets"]
-    assert peer.root.hex() == books["root"]
-    return [byte for market in books["markets"] for _, byte in market["outcomes"]]
 
 
 def test_peers_agree_on_a_live_key_with_several_logs_and_a_repeat(tmp_path: Path) -> None:
@@ -78,17 +43,10 @@ def test_peers_agree_on_a_live_key_with_several_logs_and_a_repeat(tmp_path: Path
 def test_peers_agree_on_a_generated_history_of_several_logs(seed: int, tmp_path: Path) -> None:
     random = Random(seed)
     genesis = gb.Genesis("second", [draw_market(random, "A"), gb.Market("B")], start=START_MS)
-    seeds = {author.author: author.keypair.seed for author in map(TestAuthor, (1, 2, 3))}
-    entries = {(entry.author, entry.seq): entry for entry in History(random, genesis).draw(200)}
+    entries = History(random, genesis).draw(200)
 
     async def story(peer: gb.Peer, node: NodePeer) -> None:
-        for entry in entries.values():
-            tag, payload = int.from_bytes(entry.author[:-32], "little"), cbor2.loads(entry.payload)
-            digests = []
-            if entry.kind == 2:
-                payload, digests = cbor2.loads(payload[0]), payload[1]
-            signer = {"seed": seeds[entry.key], "tag": tag, "hlc": entry.hlc}
-            await node("submit", payload=payload, digests=digests, **signer)
+        await sign_copies(node, entries)
         await dial(node, peer)
         assert 27 in await agreed_outcomes(peer, node)
 
