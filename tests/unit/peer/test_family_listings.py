@@ -7,6 +7,7 @@ import trio
 from support.club import club
 from support.levels import install_current_rules, starting_at_level_1
 from support.scenario import limit
+from support.trio_peers import drain_events
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -130,10 +131,12 @@ async def test_witness_withdraws_a_listing_before_it_approves_one_that_overlaps(
     ],
 )
 async def test_wait_for_a_listing_fails_once_a_rival_has_taken_its_symbols(winner, loser):
-    async with gb.open_peers(GENESIS, 4, witnesses=4) as (ann, *others):
+    async with gb.open_peers(GENESIS, 4, witnesses=4) as (ann, *others), ann.events() as events:
         approvals = [(ann, loser), *[(peer, winner) for peer in others]]
         assert await outcomes(*approvals) == [False, True, True, True]
         assert ann.genesis.markets[1:] == (winner,)
+        (overruled,) = await drain_events(events, gb.ListingOverruled)
+        assert overruled.market == loser
         await ann.withdraw_approvals(loser.symbol)
         await trio.sleep(2)
         assert ann.listings == []

@@ -85,7 +85,7 @@ async def test_orders_that_close_in_skipped_history_keep_their_labels():
         await member.submit(
             [
                 gb.CancelOrder(cancelled),
-                gb.ReplaceOrder(sold._replace(market="ITEM/b"), quantity=5),  # is rejected
+                gb.ReplaceOrder(sold._replace(market="ITEM/b"), price=7),  # is rejected
                 buy(slot, time_in_force="ioc", ref="in time"),
                 buy(unopened, time_in_force="ioc", ref="too early"),
             ]
@@ -104,7 +104,7 @@ async def test_orders_that_close_in_skipped_history_keep_their_labels():
             (slot, "in time", "cancelled", "ioc-remainder"),
             (unopened, "too early", "cancelled", None),  # it may have been rejected
         ]
-        assert member.order(sold).quantity == 1
+        assert member.order(sold).price == 10
 
 
 @pytest.mark.parametrize("witnesses", [1, 4])
@@ -134,7 +134,7 @@ async def test_own_bill_of_a_closed_slot_needs_no_link():
         await member.wait_until_closed(slot)
         await member.place(buy(SECONDS.slot(host.now(), 1)))  # can still trade, in another slot
         await cluster.crash(0)
-        await trio.sleep(1)
+        await trio.sleep(60)
         with trio.fail_after(1):
             assert (await member.bill(slot)).bought == 1
 
