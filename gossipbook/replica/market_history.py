@@ -13,6 +13,7 @@ How the earlier commands are kept, and what is final, depends on the kind of his
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Final
 
 from gossipbook.book.accounts import AuthorTotals
@@ -60,9 +61,12 @@ class MarketHistory(ABC):
     # ---------------------------------------------------------------- orders
 
     def open_orders(self, author: PeerId, suffix: bytes = b"") -> list[OrderStatus]:
-        """Return an author's open orders, bids before asks, best prices first."""
+        """Return an author's open orders by symbol, bids before asks, best prices first."""
         statuses = map(self.status_of, self.live.engine.open_keys(author, self.live.now_ms, suffix))
-        return [status for status in statuses if status and status.state == "open"]
+        orders = [status for status in statuses if status and status.state == "open"]
+        if self.live.revision.market.family:
+            orders.sort(key=attrgetter("order_id.market"))
+        return orders
 
     def status_of(self, key: Key) -> OrderStatus | None:
         """Return an order's status; None if the order is unknown or pruned."""

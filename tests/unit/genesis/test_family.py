@@ -157,6 +157,7 @@ def test_amending_keeps_the_omitted_terms_of_a_family():
     assert funded == replace(present, funds=Funds(1, 2))
     with pytest.raises(InvalidGenesis, match="make up a symbol"):
         Market("ITEM/*", funds=Funds(1, 2)).amending(ITEMS)
+    assert not Market("ITEM/*", family=False).amending(ITEMS).family  # which no listing allows
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,7 @@ async def test_each_read_shows_only_its_symbol(witnesses):
         assert ann.order(str(sword.order_id)).remaining == 2
         misnamed = sword.order_id._replace(market="ITEM/swords")
         assert ann.order(misnamed) is ann.outcome(misnamed) is ann.available("ITEM/sword") is None
+        assert [status.order_id for status in ann.orders()] == [sword.order_id, swords.order_id]
         if witnesses:
             assert ann.exposure("ITEM/sword") == {"buy": 0, "sell": 2}
             assert ann.book("ITEM/sword", final=True).asks == ((9, 2, 1),)
