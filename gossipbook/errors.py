@@ -115,8 +115,9 @@ class NoFinality(UsageError):
 
 
 class ClientIdTooOld(GossipbookError):
-    """The client id (idempotency key) is too old to deduplicate. This peer has pruned the record of
-    whether the id was used, or of its orders. This call placed nothing.
+    """The client id (idempotency key) is below this key's highest, in a network with witnesses.
+    Either it is unused, or this peer has pruned the record of whether it was used, or of its
+    orders. The message says which. This call placed nothing.
     """
 
 

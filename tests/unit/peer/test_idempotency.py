@@ -1,11 +1,13 @@
 """Idempotency: ``submit`` with a ``client_id`` can be retried, whatever the first attempt did."""
 
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
 
 import pytest
+import trio
 from support.scenario import limit
-from support.trio_peers import keypair
+from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -37,6 +39,68 @@ async def test_client_id_cannot_be_reused_for_other_commands() -> None:
             ):
                 await peer.submit(other, client_id=1)
         assert len(peer.orders()) == 1
+
+
+@pytest.mark.parametrize("genesis", [SEALED, SEALED.changed(witnesses=[])], ids=["host", "equal"])
+async def test_highest_id_is_read_back_and_named_by_the_error_for_a_reused_one(genesis) -> None:
+    async with gb.open_peer(genesis, keypair(1)) as peer:
+        assert await peer.last_client_id() == 0
+        await peer.submit(limit("buy", 50), client_id=3)
+        await peer.submit(limit("buy", 51), client_id=8)
+        await peer.submit(limit("buy", 52))
+        assert await peer.last_client_id() == 8
+        with pytest.raises(gb.UsageError, match="above this key's highest, 8"):
+            await peer.submit(limit("buy", 53), client_id=3)
+
+
+async def test_unused_lower_id_is_refused_before_and_after_pruning() -> None:
+    async with gb.open_peer(SEALED, keypair(1)) as peer:
+        receipt = await peer.submit(limit("buy", 50), client_id=8)
+        with pytest.raises(gb.ClientIdTooOld, match=r"client_id=7 is unused.* above 8"):
+            await peer.submit(limit("buy", 51), client_id=7, retry=True)
+        assert await peer.receipts(7) == []
+        await trade_until_pruned(peer, receipt.command_id.seq)
+        with pytest.raises(gb.ClientIdTooOld, match="above 8"):
+            await peer.submit(limit("buy", 51), client_id=7)
+        assert len(peer.orders()) == 1
+
+
+async def test_equal_peer_accepts_an_unused_lower_id() -> None:
+    async with gb.open_peer(SEALED.changed(witnesses=[]), keypair(1)) as peer:
+        await peer.submit(limit("buy", 50), client_id=8)
+        await peer.submit(limit("buy", 51), client_id=7)
+        assert (len(peer.orders()), await peer.last_client_id()) == (2, 8)
+
+
+async def test_unused_lower_id_is_refused_at_once_after_a_lost_store() -> None:
+    network = gb.MemoryNetwork()
+    async with at_address(network, 1, "wendy", genesis=SEALED, alone=True):
+        async with at_address(network, 2, "alice", "wendy", genesis=SEALED) as alice:
+            await alice.place(limit("buy", 50), client_id=8)
+        async with at_address(network, 2, "alice", "wendy", genesis=SEALED) as alice:
+            with pytest.raises(gb.ClientIdTooOld, match="client_id=7 is unused"):
+                await alice.submit(limit("buy", 51), client_id=7, retry=True)
+
+
+async def test_call_that_a_later_one_overtakes_after_a_failed_write_is_still_placed() -> None:
+    store = gb.MemoryStore()
+    append, failures = store.append, []
+
+    async def fail_when_told(write):
+        if write.signed and failures:
+            raise failures.pop()
+        await append(write)
+
+    store.append = fail_when_told
+    async with gb.open_peer(SEALED, keypair(1), store=store) as peer:
+        await peer.place(limit("buy", 50))
+        failures.append(gb.WriteRolledBack("the disk is full"))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(peer.submit, limit("buy", 51), client_id=1, retry=True))
+            await trio.sleep(0.1)
+            await peer.submit(limit("buy", 52), client_id=2, retry=True)
+        (first,), (second,) = await peer.receipts(1), await peer.receipts(2)
+        assert second.command_id.seq < first.command_id.seq
 
 
 @pytest.mark.parametrize("client_id", [0, -1, 1.5, "7.0", "07", "0", True, 1 << 63])

@@ -230,6 +230,7 @@ async def peers(call):
         await call(peer.place, [SELL, SELL], client_id=2)
         await call(peer.receipts, 1)
         await call(peer.ledger, "TEA", 0, limit=1, since=0)
+        await call(peer.final_fills, (await peer.final_fills(limit=1)).cursor, limit=1)
         call(peer.order, receipt.order_id)
         call(peer.outcome, receipt.command_id)
         call(call(peer.book, "TEA").depth, 9)
