@@ -56,9 +56,14 @@ class TapeMarkets:
                 self._approvals.append(entry)
         elif self._final_counts is None:
             self._final_counts = [market.totals.trades for market in self.markets]
+        times = self._table.order_times
         for index, keyed in commands:
+            not_before_ms = 0
+            if self._tape.is_sealed:
+                not_before_ms = times.not_before_ms(index, self._tape.not_before_ms)
+                times.add(index, self._table.latest[index].market, entry.time_ms, keyed)
             for key, instruction in keyed:
-                self.markets[index].apply(key, instruction, entry.time_ms, self._tape.not_before_ms)
+                self.markets[index].apply(key, instruction, entry.time_ms, not_before_ms)
 
     def seal(self, sealed: TapeSeal) -> None:
         """Apply a seal to the markets. First ``apply`` the entries that the seal covers."""

@@ -29,7 +29,6 @@ from gossipbook.identity import PeerId
 from gossipbook.ledger.builder import SegmentBuilder
 from gossipbook.ledger.tree import Segment
 from gossipbook.log.entry import Entry
-from gossipbook.log.seal import Seal
 from gossipbook.replica.final_position import unpack_position
 from gossipbook.replica.market import MarketReplica, Update, events_of
 from gossipbook.replica.market_history import MarketHistory
@@ -136,11 +135,11 @@ class CheckpointedHistory(MarketHistory):
 
     # ---------------------------------------------------------------- seals and checkpoints
 
-    def seal(self, entries: Sequence[Entry], seal: Seal) -> None:
+    def seal(self, entries: Sequence[Entry], not_before_ms: int) -> None:
         """Append these entries, in this order, to the market's sealed entries."""
         live = self.live
         live.has_pending_seal = True
-        live.order.seal(entries, seal.not_before_ms, is_timed=live.engine.is_timed)
+        live.order.seal(entries, not_before_ms, is_timed=live.engine.is_timed)
 
     def encode_final_trades(self) -> None:
         """Encode the final trades for the ledger, in full segments only. Doing so now shortens the

@@ -23,6 +23,7 @@ from gossipbook.replica.listed_markets import ListedMarkets, Revision, Units
 from gossipbook.replica.listing import Listing
 from gossipbook.replica.member_changes import Replace
 from gossipbook.replica.membership import Membership
+from gossipbook.replica.order_times import ORDER_TIMES_LEVEL, OrderTimes
 
 MAX_PENDING = 64
 """The maximum number of pending approvals per witness. Beyond it, the oldest is dropped."""
@@ -40,6 +41,8 @@ class MarketTable(ListedMarkets):
         self.level = max(first_level(genesis), extension.level if extension else 1)
         """The protocol level whose rules count the approvals. It is not 0 before activation."""
         self.approvals = list(extension.approvals if extension else ())
+        self.order_times = OrderTimes.of(extension.order_times_ms if extension else ())
+        """The caller of ``advance`` first adds the seal's entries to these."""
         self._sealed_ms = 0
         self._replaced: Sequence[Replace] = ()  # by the latest seal
         self.encoded_revisions = encode_revisions(self.genesis.later_revisions, self.level)
@@ -70,6 +73,8 @@ class MarketTable(ListedMarkets):
             self.is_active = True
             self.level = level_after(self.level, seal)
             self.encoded_revisions = encode_revisions(self.genesis.later_revisions, self.level)
+        if self.level < ORDER_TIMES_LEVEL:
+            self.order_times.clear()
         self._sealed_ms = seal.time_ms
         self._replaced = replaced
         self.approvals = [approval for approval in self.approvals if approval.witness in witnesses]
