@@ -40,6 +40,7 @@ STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
 CONVERGE = "test_peers_converge()"
 PARTITION = "run(test_nothing_is_final_in_a_partition, None)"
 BUDGET = "test_bot_keeps_its_budget()"
+JOBS = "test_each_final_trade_starts_one_job()"
 TRADERS = "test_traders_trade_at_most_their_units_and_none_at_a_loss()"
 
 CASES = {
@@ -94,6 +95,10 @@ CASES = {
             "trio.run(main, 0.5, clock=MockClock(autojump_threshold=0.002))",
             {"closes=gb.HALTED": "closes=friday(week)", "= 5, 9, 12": "= 5, 9, 1"},
         ),
+    ],
+    "examples/fleet/test_agent.py": [
+        Case("jobs ==", JOBS, Edit("FeedReading._take_fills", "page.next", "page.next + 1")),
+        Case("<= CORES", JOBS, RESTS_TOO_MUCH),
     ],
     "examples/own_invariant.py": [
         Case("spent <= BUDGET", BUDGET, {'peer.exposure("TEA")["buy"]': "0"}),

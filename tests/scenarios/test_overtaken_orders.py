@@ -4,11 +4,13 @@ from datetime import timedelta
 
 import pytest
 from oracles.judge import judge
+from support.absent_host import at
 from support.geneses import with_witness_terms
 from support.levels import starting_at_level_1
 
 import gossipbook as gb
 from gossipbook.cli.replay.tape import replay_tape
+from gossipbook.genesis import ms_at
 from gossipbook.storage.tape import write_tape
 
 pytestmark = pytest.mark.long
@@ -67,9 +69,8 @@ def test_late_bid_does_not_take_an_offer_from_after_its_expiry(is_moved, has_che
     assert bool(cluster.peers[HOST].replica.checkpoints[-1].number) == has_checkpoint
     cluster.leave(SELLER)
     cluster.restart(SELLER)
-    newcomer = cluster.add_peer()
+    cluster.join()
     cluster.run_for(5)
-    assert newcomer.root == cluster.peers[HOST].root
     judge(cluster)
 
 
@@ -111,7 +112,7 @@ def test_late_bid_still_takes_an_earlier_offer(overtaker):
 
 def test_order_after_the_close_does_not_shut_out_a_late_one_from_before_it():
     cluster = network()
-    closes = cluster.peers[HOST].now() + 1.2 * SECOND
+    closes = at(cluster.now + 1.2)
     cluster.propose(gb.ListMarket(gb.Market("TEA", closes=closes)))
     cluster.submit(SELLER, order("sell"))
     cluster.run_for(1)
@@ -124,15 +125,18 @@ def test_order_after_the_close_does_not_shut_out_a_late_one_from_before_it():
 
 def test_rule_holds_across_the_absence_of_the_host():
     cluster = network()
-    cluster.leave(HOST)
-    bid = cluster.submit(BUYER, order("buy", expires=5 * SECOND)).order_id
-    cluster.run_for(10)
     cluster.partition({HOST})
-    cluster.restart(HOST)
+    cluster.sleep(HOST)
+    bid = cluster.submit(BUYER, order("buy", expires=15 * SECOND)).order_id
+    cluster.run_for(20)
+    cluster.wake(HOST)
     cluster.run_for(12)
     offer = cluster.submit(HOST, order("sell"))
     cluster.run_for(3)
     assert cluster.peers[HOST].is_final(offer)
+    assert cluster.peers[HOST].replica.sealed.time_ms < ms_at(at(5)), "its seals hold the time"
+    cluster.heal()
+    cluster.run_until_converged()
     deliver(cluster)
     assert (cluster.peers[BUYER].order(bid).reason, cluster.peers[HOST].trades("TEA")) == (
         "expired",

@@ -73,11 +73,14 @@ class FinalDriver(Driver):
         client_id: int = 0,
         *,
         retry: bool = False,
+        earlier_id: int | None = None,
     ) -> interface.Submitted:
         if instructions and self.finality.replica.sealed.checkpoint_is_due:
             await trio.lowlevel.checkpoint_if_cancelled()
             self.apply_pending(with_tail=False)  # it may move the close that caps their expiry
-        return await super().submit(instructions, approval, client_id, retry=retry)
+        return await super().submit(
+            instructions, approval, client_id, retry=retry, earlier_id=earlier_id
+        )
 
     @override
     def explain_catching_up(self) -> Cause | None:

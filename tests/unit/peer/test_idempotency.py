@@ -11,12 +11,14 @@ from support.trio_peers import at_address, keypair
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 
 pytestmark = virtual_time
 
 SEALED = gb.Genesis(
     "repeated", [gb.Market("ONE")], witnesses=[keypair(1).peer_id], checkpoint_every=8
 )
+EQUAL = gb.Genesis("repeated", [gb.Market("ONE")])
 
 
 async def test_retried_submission_places_nothing_and_returns_the_original_receipts() -> None:
@@ -41,7 +43,7 @@ async def test_client_id_cannot_be_reused_for_other_commands() -> None:
         assert len(peer.orders()) == 1
 
 
-@pytest.mark.parametrize("genesis", [SEALED, SEALED.changed(witnesses=[])], ids=["host", "equal"])
+@pytest.mark.parametrize("genesis", [SEALED, EQUAL], ids=["host", "equal"])
 async def test_highest_id_is_read_back_and_named_by_the_error_for_a_reused_one(genesis) -> None:
     async with gb.open_peer(genesis, keypair(1)) as peer:
         assert await peer.last_client_id() == 0
@@ -66,7 +68,7 @@ async def test_unused_lower_id_is_refused_before_and_after_pruning() -> None:
 
 
 async def test_equal_peer_accepts_an_unused_lower_id() -> None:
-    async with gb.open_peer(SEALED.changed(witnesses=[]), keypair(1)) as peer:
+    async with gb.open_peer(EQUAL, keypair(1)) as peer:
         await peer.submit(limit("buy", 50), client_id=8)
         await peer.submit(limit("buy", 51), client_id=7)
         assert (len(peer.orders()), await peer.last_client_id()) == (2, 8)
@@ -83,21 +85,14 @@ async def test_unused_lower_id_is_refused_at_once_after_a_lost_store() -> None:
 
 
 async def test_call_that_a_later_one_overtakes_after_a_failed_write_is_still_placed() -> None:
-    store = gb.MemoryStore()
-    append, failures = store.append, []
-
-    async def fail_when_told(write):
-        if write.signed and failures:
-            raise failures.pop()
-        await append(write)
-
-    store.append = fail_when_told
-    async with gb.open_peer(SEALED, keypair(1), store=store) as peer:
+    async with testing.open_cluster(EQUAL, 2, witnesses=1) as cluster:
+        peer = cluster.peers[1]
         await peer.place(limit("buy", 50))
-        failures.append(gb.WriteRolledBack("the disk is full"))
+        cluster.set_store_failing(1, True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(partial(peer.submit, limit("buy", 51), client_id=1, retry=True))
             await trio.sleep(0.1)
+            cluster.set_store_failing(1, False)
             await peer.submit(limit("buy", 52), client_id=2, retry=True)
         (first,), (second,) = await peer.receipts(1), await peer.receipts(2)
         assert second.command_id.seq < first.command_id.seq

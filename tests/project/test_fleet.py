@@ -1,0 +1,64 @@
+"""The fleet example: its output, and a property test that passes it and fails for its bugs."""
+
+import re
+import sys
+from types import ModuleType
+
+import pytest
+import trio
+from hypothesis import Phase, settings
+from support.programs import ROOT
+from support.repetition import release_except
+from trio.testing import MockClock
+
+pytestmark = pytest.mark.long
+
+START = "await self.start_job(trade_id, slot, cores, other_ref)"
+MARK = "self.mark_as_started(trade_id)"
+BUGS = {
+    "marks a job before it starts": (f"{START}\n            {MARK}", f"{MARK}; {START}", "jobs =="),
+    "orders without a client id": (", client_id=int(closes.timestamp())", "", "<= CORES"),
+}
+
+
+def load(name, monkeypatch, bug=("", ""), **names):
+    path = ROOT / f"examples/fleet/{name}.py"
+    code = path.read_text()
+    assert bug[0] in code
+    module = ModuleType(name)
+    vars(module).update(names)
+    monkeypatch.setitem(sys.modules, name, module)
+    exec(compile(code.replace(*bug), path, "exec"), vars(module))
+    return module
+
+
+def test_both_sides_start_a_job_for_each_trade(monkeypatch, capsys):
+    trio.run(load("agent", monkeypatch).main, clock=MockClock(autojump_threshold=0))
+    printed = re.findall(r"CPU/2026-01-01T00:00:(\d\d): (.*)", capsys.readouterr().out)
+    jobs = [
+        "rack-1 sells 2 cores, with 'render:v3'",
+        "rack-1 sells 6 cores, with 'train:v1'",
+        "render:v3 buys 2 cores, with 'rack-1'",
+        "train:v1 buys 6 cores, with 'rack-1'",
+    ]
+    assert sorted(printed) == [(close, job) for close in ("08", "12") for job in jobs]
+
+
+@pytest.mark.parametrize("count", release_except([2, 10], 2))
+def test_property_test_passes(count, monkeypatch):
+    load("agent", monkeypatch)
+    examples = "max_examples=10", f"max_examples={count}"
+    load("test_agent", monkeypatch, examples).test_each_final_trade_starts_one_job()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("bug", BUGS)
+def test_property_test_fails_for_a_planted_bug(bug, monkeypatch):
+    *edit, assertion = BUGS[bug]
+    load("agent", monkeypatch, edit)
+    no_shrinking = ("@settings(", "@settings(brief, ")
+    brief = settings(phases=[Phase.generate], report_multiple_bugs=False)
+    test = load("test_agent", monkeypatch, no_shrinking, brief=brief)
+    with pytest.raises(AssertionError) as raised:
+        test.test_each_final_trade_starts_one_job()
+    assert assertion in str(raised.traceback[-1].statement)
