@@ -110,16 +110,18 @@ def test_late_bid_still_takes_an_earlier_offer(overtaker):
     assert cluster.peers[BUYER].order(bid).state == "filled"
 
 
-def test_order_after_the_close_does_not_shut_out_a_late_one_from_before_it():
+def test_order_after_the_close_does_not_undo_a_late_trade_from_before_it():
     cluster = network()
     closes = at(cluster.now + 1.2)
     cluster.propose(gb.ListMarket(gb.Market("TEA", closes=closes)))
-    cluster.submit(SELLER, order("sell"))
     cluster.run_for(1)
-    bid = delayed_bid(cluster, 60)
-    too_late = cluster.submit(SELLER, order("sell"))
+    cluster.partition({HOST})
+    cluster.submit(SELLER, order("sell"))
+    bid = cluster.submit(BUYER, order("buy")).order_id
+    cluster.run_for(0.3)
+    too_late = cluster.submit(HOST, order("sell")).order_id
     deliver(cluster)
-    assert cluster.peers[SELLER].order(too_late.order_id).reason == "market-closed"
+    assert cluster.peers[HOST].order(too_late).reason == "market-closed"
     assert cluster.peers[BUYER].order(bid).state == "filled"
 
 
