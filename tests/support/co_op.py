@@ -23,7 +23,7 @@ def co_op() -> gb.sim.Cluster:
 
 
 def with_families(*families: gb.Market) -> gb.Genesis:
-    genesis = gb.Genesis("co-op", [*CO_OP.markets, *families])
+    genesis = gb.Genesis("co-op", [*CO_OP.markets, *families], members=[gb.sim.peer_key(0)])
     return with_witness_terms(genesis, checkpoint_every=CO_OP.checkpoint_every)
 
 

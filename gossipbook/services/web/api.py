@@ -63,11 +63,18 @@ class Api:
         return [
             get("/api/peer", read(reads.status), no_query, responses.Peer),
             get(TOKEN_PATH, self.token, no_query, responses.Token),
+            get(
+                "/api/last_client_id", read(reads.last_client_id), no_query, responses.LastClientId
+            ),
             get("/api/market", read(reads.market), requests.MarketQuery, responses.Market),
+            get("/api/symbols", read(reads.symbols), requests.SymbolsQuery, responses.Symbols),
             get("/api/available", read(reads.available), requests.AvailableQuery, responses.Funds),
             get("/api/position", read(reads.position), requests.PositionQuery, responses.Positions),
             get("/api/exposure", read(reads.exposure), requests.MarketQuery, responses.Exposure),
             get("/api/fills", page(reads.fills), requests.LedgerQuery, responses.FillsPage),
+            get(
+                "/api/final_fills", read(reads.final_fills), requests.FeedQuery, responses.FeedPage
+            ),
             get("/api/ledger", page(reads.ledger), requests.LedgerQuery, responses.LedgerPage),
             get("/api/book", read(reads.book), requests.BookQuery, responses.Book),
             get("/api/trades", read(reads.trades), requests.TradesQuery, list[responses.Trade]),
@@ -197,7 +204,12 @@ class Api:
 
     async def candles(self, query: requests.CandlesQuery) -> list[Candle]:
         """The newest candles, oldest first. A candle that may be incomplete is omitted."""
-        await self._check_markets([query.market])
+        market = await self._call_in_peer_thread(lambda: self._peer.genesis.market(query.market))
+        if market.family:
+            raise gb.UsageError(
+                f"{market.symbol} is a family of markets, so it has no candles; name one of those "
+                "that /api/symbols lists"
+            )
         with self._channels.open(query.market, query.interval) as channel:
             await channel.has_started.wait()
             subject = channel.subject
@@ -221,9 +233,6 @@ class Api:
     async def _follow(self, query: requests.StreamQuery) -> AbstractContextManager[Reader]:
         """Return the context of a stream request's reader. Raises UnknownMarket."""
         markets = list(dict.fromkeys(query.market or ()))
-        await self._check_markets(markets)
-        return self._channels.follow(markets, query.candles)
-
-    async def _check_markets(self, markets: Sequence[str]) -> None:
-        """Raise UnknownMarket unless all these markets exist."""
-        await self._call_in_peer_thread(lambda: [*map(self._peer.genesis.market_index, markets)])
+        genesis = await self._call_in_peer_thread(lambda: self._peer.genesis)
+        unlisted = [genesis.market(symbol) for symbol in markets if not genesis.lists(symbol)]
+        return self._channels.follow(markets, query.candles, unlisted=len(unlisted))

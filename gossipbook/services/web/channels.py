@@ -7,6 +7,8 @@ once.
 A channel opens when its first reader joins. It stays open for a while after the last reader leaves,
 so that a reloaded page can reuse it. A new reader receives a snapshot, then every later message. A
 reader that lags too far is disconnected, so it never applies backpressure.
+
+A client can make up any number of a family's symbols, so ``MAX_SYMBOLS`` bounds their channels.
 """
 
 import asyncio
@@ -20,8 +22,9 @@ from itertools import islice
 from typing import NamedTuple
 
 from anyio.from_thread import BlockingPortal
+from starlette.exceptions import HTTPException
 
-from gossipbook.errors import SubscriberLagged
+from gossipbook.errors import SubscriberLagged, UsageError
 from gossipbook.peer.peer import Peer
 from gossipbook.services.json_fields import Fields
 from gossipbook.services.web.subjects import MarketSubject, PeerSubject, Subject
@@ -35,6 +38,10 @@ SNAPSHOTS_AHEAD = 16
 BATCH_BYTES = 65_536
 """A batch of messages ends at this size, because it is copied for each reader."""
 LINGER_S = 15.0
+MAX_SYMBOLS = 1_024
+"""How many markets of families all streams together may follow. It is also the number of channels
+above which an unused one ends at once.
+"""
 POLL_S = 0.25
 MAX_POLLS_PER_S = 200
 """The limit for all channels together, so that a thousand idle markets do not occupy the peer."""
@@ -173,12 +180,15 @@ class Channels:
         self._peer = peer
         self._portal = portal
         self._channels: dict[Hashable, Channel] = {}
+        self._symbol_count = 0  # the markets of families that streams follow
         self._is_closed = False
 
     @contextmanager
-    def follow(self, markets: Sequence[str], candle: str) -> Iterator[Reader]:
-        """Return a reader of the peer's status and these markets, for a ``with`` block."""
-        with ExitStack() as stack:
+    def follow(self, markets: Sequence[str], candle: str, *, unlisted: int) -> Iterator[Reader]:
+        """Return a reader of the peer's status and these markets, for a ``with`` block. Of those,
+        ``unlisted`` are in families. Raises UsageError and HTTPException if they are too many.
+        """
+        with self._counting(unlisted), ExitStack() as stack:
 
             def join(key: tuple[str, ...], reader: Reader) -> None:
                 channel = stack.enter_context(self.open(*key))
@@ -188,6 +198,19 @@ class Channels:
             reader = Reader([partial(join, (market, candle)) for market in markets])
             join((), reader)
             yield reader
+
+    @contextmanager
+    def _counting(self, count: int) -> Iterator[None]:
+        limit = f"all streams together can follow {MAX_SYMBOLS:,} markets of families"
+        if count > MAX_SYMBOLS:
+            raise UsageError(f"{limit}, not {count:,}; follow a family by its own symbol instead")
+        if self._symbol_count + count > MAX_SYMBOLS:
+            raise HTTPException(503, f"{limit}; close another stream, or try again later")
+        self._symbol_count += count
+        try:
+            yield
+        finally:
+            self._symbol_count -= count
 
     @contextmanager
     def open(self, *key: str) -> Iterator[Channel]:
@@ -207,7 +230,9 @@ class Channels:
             yield channel
         finally:
             channel.users -= 1
-            if not channel.users:
+            if len(self._channels) > MAX_SYMBOLS:
+                self._end_if_unused(key, channel)
+            elif not channel.users:
                 asyncio.get_running_loop().call_later(LINGER_S, self._end_if_unused, key, channel)
 
     def _subject(self, key: tuple[str, ...]) -> Subject:

@@ -6,6 +6,7 @@ request's commands may have been submitted. Status 503 is only for what a retry 
 
 import asyncio
 import logging
+import re
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 
@@ -42,8 +43,16 @@ NAMES = {
     405: "MethodNotAllowed",
     408: "RequestTimeout",
     413: "RequestEntityTooLarge",
+    503: "ServiceUnavailable",
 }
 """Error names for plain HTTP errors. The standard library's names vary by Python version."""
+
+REMEDIES = {
+    r"`Market\.slot\(time\)` returns such a symbol": "/api/symbols lists the open ones",
+    r"`await peer\.bill\(.*": "add up the final fills of /api/fills instead",
+    r"pass datetime\.fromisoformat\('(.*?)'\)": r"give after=\1",
+}
+"""The library's remedies that name a Python call, as patterns, and what a client does instead."""
 
 WRITE_METHODS = ("POST", "PATCH", "DELETE")
 OUTCOME_UNKNOWN = (
@@ -66,7 +75,10 @@ async def report_gossipbook_error(
 ) -> JSONResponse:
     status = next(status for kind, status in STATUS.items() if isinstance(error, kind))
     details = {"since": error.since} if isinstance(error, HistoryForgotten) else {}
-    return JSONResponse({"error": type(error).__name__, "message": str(error), **details}, status)
+    message = str(error)
+    for pattern, remedy in REMEDIES.items():
+        message = re.sub(pattern, remedy, message)
+    return JSONResponse({"error": type(error).__name__, "message": message, **details}, status)
 
 
 async def report_http_error(request: HTTPConnection, error: HTTPException) -> JSONResponse:

@@ -28,7 +28,7 @@ BODY_ERRORS = {
     408: "The body arrived too slowly.",
     413: f"The body is over {MAX_BODY_BYTES:,} bytes.",
 }
-CURSOR_ERRORS = {410: "Trades of the range are gone; those from `since` on can be read."}
+READ_ERRORS = {410: "The history is gone. With `since`, trades from that number on can be read."}
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,8 +119,8 @@ def _responses(operation: Operation, schemas: _Schemas) -> Fields:
     if operation.path == STREAM_PATH:
         content = {"text/event-stream": content["application/json"]}
     errors = ERRORS | (BODY_ERRORS if operation.body else {})
-    if "since" in parameters_of(operation.query):
-        errors |= CURSOR_ERRORS
+    if operation.method == "GET":
+        errors |= READ_ERRORS
     error = schemas.as_json(responses.Error)
     return {"200": {"description": "Success.", "content": content}} | {
         str(status): {"description": meaning, "content": error}

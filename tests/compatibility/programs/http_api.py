@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import timedelta
 from typing import Any
 
 import httpx
@@ -46,6 +47,7 @@ def http_api() -> Described:
             async with trio.open_nursery() as nursery:  # they mostly wait, so they overlap
                 for scenario in (_two_witnesses, _busted_trade, _cannot_sign, _refused_orders):
                     nursery.start_soon(scenario, described)
+                nursery.start_soon(_family, described)
 
     trio.run(main)
     return dict(sorted(described.items()))
@@ -142,6 +144,23 @@ async def _busted_trade(described: Described) -> None:
         network.heal()
         await _until_received(messages, "change", "busted")
         await client.send("GET /api/ledger?market=BTC-USD", "no witnesses")
+
+
+async def _family(described: Described) -> None:
+    slots = gb.Market("CPU/*", every=timedelta(days=1), ahead=2)
+    genesis = GENESIS.changed(markets=[slots], witnesses=[IDS["alice"]])
+    async with (
+        gb.open_peer(genesis, KEYS["alice"], alone=True) as alice,
+        _served(alice, described) as client,
+    ):
+        order = ORDER | {"market": slots.slot(alice.now(), 1), "ref": "job-17", "wait": "final"}
+        await client.http.post("/api/orders", json=order | {"side": "buy", "quantity": "9"})
+        await client.send("POST /api/orders", "in a slot", json=order | {"client_id": 1})
+        await client.send("GET /api/market?market=CPU/*")
+        await client.send("GET /api/symbols?market=CPU/*")
+        await client.send("GET /api/book?market=CPU/*")
+        await client.send("GET /api/final_fills?limit=5")
+        await client.send("GET /api/last_client_id")
 
 
 async def _orders(client: Client) -> None:

@@ -231,6 +231,15 @@ async def test_metrics_reflect_new_markets_and_smaller_tick_or_lot_sizes() -> No
 
 
 @virtual_time
+async def test_symbols_of_a_family_add_no_sample() -> None:
+    async with gb.open_peers(gb.Genesis("shop", [gb.Market("*", family=True)]), 1) as (peer,):
+        before = gauges(peer).keys()
+        await peer.submit([gb.LimitOrder(symbol, "buy", price=1, quantity=1) for symbol in "ABC"])
+        assert gauges(peer).keys() == before
+        assert value(gauges(peer), "market_info", market="*", tick_size="1", lot_size="1") == 1
+
+
+@virtual_time
 async def test_metrics_show_a_ledger_that_is_unwritable_and_then_corrupt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

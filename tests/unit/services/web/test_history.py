@@ -65,6 +65,8 @@ async def test_routes_for_fills_position_and_ledger_agree_on_the_trades() -> Non
             "role": "taker",
             "counterparty": bob.peer_id.hex(),
             "counterparty_name": "bob",
+            "ref": None,
+            "other_ref": None,
             "number": 0,
         }
         others = [(fill["role"], fill["counterparty_name"]) for fill in page["fills"][1:]]

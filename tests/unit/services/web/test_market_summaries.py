@@ -29,6 +29,20 @@ def test_state_follows_the_clock_in_both_directions():
         assert old is halted
 
 
+def test_summary_of_slots_changes_at_each_close_until_the_family_is_over():
+    noon, day = OPENS + timedelta(hours=12), timedelta(days=1)
+    family = gb.Market("CPU/*", every=day, offset=noon - OPENS, closes=OPENS + 2 * day)
+    summaries, markets = MarketSummaries(), [family]
+    for now, next_slot, next_change in [
+        (noon - INSTANT, "CPU/2030-01-01T12:00", noon),
+        (noon, "CPU/2030-01-02T12:00", noon + day),
+        (noon + day, "CPU/2030-01-03T12:00", family.closes),
+        (family.closes, None, None),
+    ]:
+        (summary,) = summaries.at(markets, now)
+        assert (summary["next_slot"], summaries.next_change) == (next_slot, next_change)
+
+
 @virtual_time
 async def test_status_summarizes_only_the_revised_market_again():
     key = gb.Keypair.generate()

@@ -4,7 +4,7 @@ import json
 import os
 import re
 import sys
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from urllib.parse import urljoin
@@ -29,7 +29,8 @@ FUNDED = gb.Market(
     funds={MEMBERS["alice"]: gb.Funds(quantity=1_000, cash=1_000_000)},
     closes=datetime(2200, 1, 1, tzinfo=UTC),
 )
-GENESIS = gb.Genesis("schema", [TEA, FUNDED], MEMBERS, witnesses=[MEMBERS["alice"]])
+SLOTS = gb.Market("CPU/*", every=timedelta(days=1), ahead=2, funds=gb.Funds(1, 1))
+GENESIS = gb.Genesis("schema", [TEA, FUNDED, SLOTS], MEMBERS, witnesses=[MEMBERS["alice"]])
 MANUAL = Path(__file__).parents[4] / "docs/reference/http_api.md"
 
 CHECKS = (
@@ -59,7 +60,7 @@ async def test_openapi_document_and_reference_list_every_route() -> None:
     }
     paths = document["paths"].items()
     assert {f"{method.upper()} {path}" for path, item in paths for method in item} == served
-    assert set(re.findall(r"`([A-Z]+ /api/[a-z.]+)", MANUAL.read_text())) == served
+    assert set(re.findall(r"`([A-Z]+ /api/[a-z_.]+)", MANUAL.read_text())) == served
     base = urljoin("https://localhost/market/api/openapi.json", document["servers"][0]["url"])
     assert base == "https://localhost/market/"
 
@@ -92,7 +93,7 @@ async def test_schemathesis_finds_no_deviation_from_the_openapi_document(tmp_pat
         document = await api.ok("GET /api/openapi.json")
         tighten(document)
         names = {"author": list(KEYS), "member": list(KEYS)}
-        restrict(document, {"market": ["TEA", "JAM"], "id": order_ids, **names})
+        restrict(document, {"market": ["TEA", "JAM", "CPU/*"], "id": order_ids, **names})
         amendment = document["paths"]["/api/orders"]["patch"]["requestBody"]["content"]
         amendment["application/json"]["example"] = {"reduce_by": "1"}  # random ones are invalid
         (tmp_path / "openapi.json").write_text(json.dumps(document))
@@ -125,7 +126,7 @@ async def test_stream_messages_conform_to_the_openapi_document() -> None:
     messages: list[Any] = []
 
     def read(port: int) -> None:
-        url = f"http://127.0.0.1:{port}/api/stream?market=TEA&market=JAM&token={TOKEN}"
+        url = f"http://127.0.0.1:{port}/api/stream?market=TEA&market=JAM&market=CPU/*&token={TOKEN}"
         with urlopen(url, timeout=60) as stream:
             events = (line for line in stream if line.startswith(b"data: "))
             messages.extend(json.loads(event[6:]) for event in events)
@@ -136,7 +137,7 @@ async def test_stream_messages_conform_to_the_openapi_document() -> None:
     async with two_peers() as (alice, bob), trio.open_nursery() as nursery, api_of(alice) as api:
         document = await api.ok("GET /api/openapi.json")
         nursery.start_soon(trio.to_thread.run_sync, read, api.port)
-        await until(lambda: len(messages) >= 3, "the stream has begun")
+        await until(lambda: len(messages) >= 4, "the stream has begun")
         await bob.place(tea("sell", "10.00", 3))
         await alice.place(
             [tea("buy", "10.00", 2), gb.LimitOrder("JAM", "buy", price=1, quantity=1)]
@@ -148,4 +149,5 @@ async def test_stream_messages_conform_to_the_openapi_document() -> None:
     schema = content["text/event-stream"]["schema"] | {"components": document["components"]}
     validator = Draft202012Validator(schema)
     assert [message for message in messages if not validator.is_valid(message)] == []
-    assert {message["type"] for message in messages} == {"peer", "event", "snapshot", "change"}
+    types = {message["type"] for message in messages}
+    assert types == {"peer", "event", "snapshot", "family", "change"}
