@@ -1,7 +1,8 @@
-// Account data that the stream does not carry, and that is fetched instead: the position and the
-// older fills in the chosen market, and the open orders of all markets.
+// Account data that the stream does not carry, and that is fetched instead: the position in the
+// chosen market, the older fills in it or its family, and the open orders of all markets.
 
 import { get } from "./api.js";
+import { hasPosition, listedOf } from "./families.js";
 import { noteNumbers } from "./order_text.js";
 import { readTentative } from "./tentative_fills.js";
 
@@ -11,7 +12,7 @@ export const LEDGER_TIMEOUT_MS = 120_000; // the peer may have to fetch pruned b
 export const SHOWN_FILLS = 50;
 
 // The latest response to a request. At most one is in flight, and a failed one is repeated.
-class Resource {
+export class Resource {
   value = null;
   error = null;
   #isStale = false;
@@ -46,7 +47,7 @@ export class Account {
 
   constructor(state, redraw) {
     this.#state = state;
-    this.position = new Resource(() => get("position", { market: state.market.market }), redraw);
+    this.position = new Resource(() => this.#loadPosition(), redraw);
     this.orders = new Resource(() => this.#loadOrders(), redraw);
     this.fills = new Resource(() => this.#loadFills(), redraw);
   }
@@ -56,16 +57,21 @@ export class Account {
     this.fills.refresh();
   }
 
-  // Refresh what a message about the chosen market has made stale, before the view applies it.
+  // Refresh what a message about the chosen market or family makes stale, before the view has it.
   follow({ type, trades = [], busted = [], final = [] }) {
-    const isOwn = (id) => this.#state.view?.ownTrades.has(id);
+    const isOwn = (id) => this.#state.whole?.ownTrades.has(id);
     const own = trades.filter((trade) => trade.own_side);
-    const isSnapshot = type === "snapshot";
+    const isSnapshot = type !== "change";
     if (isSnapshot || own.length || busted.length) this.position.refresh();
     const areFillsStale = this.#state.peer.finality
       ? own.some((trade) => trade.final) || final.some(isOwn)
       : own.length || busted.length;
     if (isSnapshot || areFillsStale) this.fills.refresh();
+  }
+
+  #loadPosition() {
+    const { peer, market } = this.#state;
+    return hasPosition(market, peer) ? get("position", { market: market.market }) : null;
   }
 
   async #loadOrders() {
@@ -76,8 +82,9 @@ export class Account {
   }
 
   async #loadFills() {
-    const { peer, market } = this.#state;
-    if (!peer.finality) return this.#loadTentative(market.market);
+    const { peer } = this.#state;
+    const market = listedOf(this.#state.market);
+    if (!peer.finality) return this.#loadTentative(market);
     const query = { market: market.market, member: peer.peer_id, last: SHOWN_FILLS };
     return { market: market.market, ...(await get("fills", query, LEDGER_TIMEOUT_MS)) };
   }
@@ -85,6 +92,6 @@ export class Account {
   async #loadTentative(market) {
     const tentative = await readTentative(market, this.#state.peer, SHOWN_FILLS);
     this.#state.rollbacks.watch(tentative.trades);
-    return { market, ...tentative };
+    return { market: market.market, ...tentative };
   }
 }

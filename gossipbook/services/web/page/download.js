@@ -1,4 +1,5 @@
-// Downloads own fills in a market as a CSV file: the final ones, or without witnesses the tentative.
+// Downloads own fills in a listed market or family as a CSV file: the final ones, or without
+// witnesses the tentative.
 
 import { LEDGER_TIMEOUT_MS } from "./account.js";
 import { get, MAX_TRADES } from "./api.js";
@@ -34,7 +35,7 @@ export function holds(warning, peer) {
 
 // Return sentences about what the file lacks. Throws if a page cannot be read for any other reason
 // than that its trades are gone: a partial file could be mistaken for a complete one.
-export async function downloadFills(market, { peer_id: member }) {
+export async function downloadFills({ market }, { peer_id: member }) {
   const warnings = await finalityWarnings(market);
   const { fills, since, unresolved } = await readFills(market, member);
   save(since ? `fills-${market}-from-${since}` : `fills-${market}`, fills, "number");
@@ -45,9 +46,10 @@ export async function downloadFills(market, { peer_id: member }) {
 
 // Return sentences about what the file lacks. Its name and every row say "tentative", and it has no
 // column `number`, so that nobody settles from it by mistake.
-export async function downloadTentative(market) {
+export async function downloadTentative(listed) {
+  const { market } = listed;
   const peer = await get("peer");
-  const { trades, fills, isComplete } = await readTentative(market, peer, MAX_TRADES);
+  const { trades, fills, isComplete } = await readTentative(listed, peer, MAX_TRADES);
   const rows = fills.map((fill) => ({ ...fill, state: "tentative" }));
   save(`tentative-fills-${market}${isComplete ? "" : "-newest"}`, rows, "state");
   return [
@@ -56,9 +58,9 @@ export async function downloadTentative(market) {
   ].filter(Boolean);
 }
 
-function save(name, fills, lastColumn) {
+function save(name, fills, standing) {
   const rows = fills.map((fill) => ({ ...fill, value: multiply(fill.price, fill.quantity) }));
-  const columns = [...COLUMNS, lastColumn];
+  const columns = [...COLUMNS, standing, "ref", "other_ref"];
   const text = csv(rows, { columns, numeric: NUMERIC, decimalComma: usesDecimalComma });
   const href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
   make("a", { href, download: `${name.replace(/[^\p{L}\p{N}-]/gu, "_")}.csv` }).click();
@@ -89,9 +91,8 @@ async function readFills(market, member) {
 // This runs before the fills are read, so a fill that it finds final is in the file.
 async function finalityWarnings(market) {
   const peer = await get("peer");
-  const all = await get("position", { market });
-  const final = await get("position", { market, final: true });
-  const hasTentative = ["bought", "sold"].some((side) => all[side] !== final[side]);
+  const [newest] = await get("trades", { market, own: true, last: 1 });
+  const hasTentative = newest && !newest.final;
   return [
     hasTentative && "The file lacks your fills that are not final yet.",
     ...[STALLED, BEHIND].filter((warning) => holds(warning, peer)),

@@ -13,6 +13,17 @@ export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+// Show an order's reference, which a stranger may have chosen. It is a block of its own, so that its
+// direction marks and its length cannot affect the text around it.
+export function makeRef() {
+  return make("bdi", { className: "ref" });
+}
+
+export function writeRef(element, ref) {
+  write(element, ref ?? "");
+  element.title = ref ? `Reference: ${ref}` : "";
+}
+
 // Reconcile the children of `parent` with the items. Elements are reused by key, which preserves
 // focus, hover and transitions. `create` makes an element, and `show` updates it.
 export function fill(parent, items, { key, create, show }) {

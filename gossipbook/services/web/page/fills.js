@@ -1,11 +1,12 @@
-// Own fills in the chosen market: the newest final ones from the ledger, which include those of the
-// member's earlier keys, and those from the stream. Without witnesses, the newest tentative ones
-// replace the ledger's.
+// Own fills in the chosen market, or in all of its family: the newest final ones from the ledger,
+// which include those of the member's earlier keys, and those from the stream. Without witnesses,
+// the newest tentative ones replace the ledger's.
 
 import { SHOWN_FILLS } from "./account.js";
 import { downloadFills, downloadTentative, holds } from "./download.js";
 import { grouped } from "./decimals.js";
-import { $, byTime, fill, make, moment, write } from "./elements.js";
+import { $, byTime, fill, make, makeRef, moment, write, writeRef } from "./elements.js";
+import { listedOf } from "./families.js";
 import { writeName } from "./names.js";
 import { mayLackOwnOrders } from "./standing.js";
 import { fillsOf } from "./tentative_fills.js";
@@ -15,12 +16,12 @@ let download = { isRunning: false, market: null, warnings: [], error: null };
 export function setUpFills(state, redraw) {
   $("#download").onclick = async () => {
     if (download.isRunning) return;
-    const { market } = state.market;
-    download = { isRunning: true, market, warnings: [], error: null };
+    const listed = listedOf(state.market);
+    download = { isRunning: true, market: listed.market, warnings: [], error: null };
     redraw();
     try {
       const save = state.peer.finality ? downloadFills : downloadTentative;
-      download.warnings = await save(market, state.peer);
+      download.warnings = await save(listed, state.peer);
     } catch (error) {
       download.error = error;
     }
@@ -35,11 +36,11 @@ export function followPeer(peer) {
 }
 
 // Return the known fills, newest first. A self-trade yields two fills.
-export function ownFills({ peer, view, account }) {
-  if (!view) return [];
-  const streamed = [...view.ownTrades.values()].flatMap((trade) => fillsOf(trade, peer));
+export function ownFills({ peer, whole, account }) {
+  if (!whole) return [];
+  const streamed = [...whole.ownTrades.values()].flatMap((trade) => fillsOf(trade, peer));
   const { value, error } = account.fills;
-  const fetched = (value?.fills ?? []).filter(({ market }) => market === view.market);
+  const fetched = value?.market === whole.market ? value.fills : [];
   // Of two copies the later one wins. A tentative fill that was fetched may have changed since.
   const all = peer.finality
     ? [...streamed, ...fetched.map((fill) => ({ ...fill, final: true }))]
@@ -48,25 +49,26 @@ export function ownFills({ peer, view, account }) {
   return [...unique.values()].reverse().sort(byTime);
 }
 
-export function drawFills({ peer, view, fills, account, mayTrade }) {
+export function drawFills({ peer, market, whole, fills, account, mayTrade }) {
   const shown = fills.slice(0, SHOWN_FILLS);
-  const missing = missingFills(account.fills, view);
+  const missing = missingFills(account.fills, whole);
   const isTentative = !!peer && !peer.finality;
   const { value } = account.fills;
-  const lacksOlder = value?.market === view?.market && value?.isComplete === false;
-  const show = (row, own) => showRow(row, own, peer);
+  const lacksOlder = value?.market === whole?.market && value?.isComplete === false;
+  const kind = listedOf(market)?.family ? "family" : "market";
+  const show = (row, own) => showRow(row, own, peer, market);
   fill($("#fills tbody"), shown, { key: keyOf, create: createRow, show });
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
-  $("#fills .empty").hidden = !view || shown.length > 0 || !!missing || lacksOlder;
+  $("#fills .empty").hidden = !whole || shown.length > 0 || !!missing || lacksOlder;
   const isKnown = !!peer && !mayLackOwnOrders(peer);
-  write($("#fills .empty"), isKnown ? "None in this market" : "Not known yet");
+  write($("#fills .empty"), isKnown ? `None in this ${kind}` : "Not known yet");
   $("#fills .legend").hidden = !isTentative;
   $("#fills .hint").hidden = !(lacksOlder || (isTentative && fills.length > shown.length));
   $("#download").hidden = !peer;
-  $("#download").title = `All ${isTentative ? "tentative" : "final"} fills in this market`;
+  $("#download").title = `All ${isTentative ? "tentative" : "final"} fills in this ${kind}`;
   write($("#download"), download.isRunning ? "Downloading …" : "Download CSV");
-  const problem = download.market === view?.market && downloadProblem();
+  const problem = download.market === whole?.market && downloadProblem();
   write($("#fills .error"), problem || missing);
 }
 
@@ -76,9 +78,9 @@ function downloadProblem() {
 }
 
 // Return a sentence about the fills that could not be read, or "".
-function missingFills({ value, error }, view) {
+function missingFills({ value, error }, whole) {
   if (error) return `Older fills are missing: ${error.message}`;
-  if (!value?.missing_before || value.market !== view?.market) return "";
+  if (!value?.missing_before || value.market !== whole?.market) return "";
   return `Older fills may be missing: trades before number ${value.missing_before} are gone.`;
 }
 
@@ -88,19 +90,24 @@ function keyOf({ trade_id, side }) {
 
 function createRow() {
   const mark = [make("i", { className: "mark" }), make("span", { className: "unseen" })];
-  const who = make("td", {}, make("span"));
-  return make("tr", {}, make("td"), who, make("td"), make("td", {}, ...mark));
+  const what = make("td", {}, make("span", { className: "market" }), make("span"), makeRef());
+  const who = make("td", {}, make("span"), makeRef());
+  return make("tr", {}, what, who, make("td"), make("td", {}, ...mark));
 }
 
-function showRow(row, own, peer) {
+function showRow(row, own, peer, { market }) {
   const { side, quantity, price, counterparty, counterparty_name, time, final } = own;
-  const [what, who, when, state] = row.children;
+  const [first, who, when, state] = row.children;
+  const [symbol, what, ref] = first.children;
   row.className = final ? "final" : "";
-  what.className = side;
+  first.className = side;
+  write(symbol, own.market === market ? "" : `${own.market} `);
+  writeRef(ref, own.ref);
+  writeRef(who.lastChild, own.other_ref);
   write(what, `${side === "buy" ? "bought" : "sold"} ${grouped(quantity)} at ${grouped(price)}`);
   const name = counterparty === peer.peer_id ? "you" : counterparty_name;
   writeName(who.firstChild, { name, peer_id: counterparty });
-  who.title = `${who.textContent}\n${counterparty}`;
+  who.title = `${who.firstChild.textContent}\n${counterparty}`;
   write(when, moment(time));
   const tentative = peer.finality ? "not final" : "tentative";
   write(state.lastChild, final ? "final" : tentative);

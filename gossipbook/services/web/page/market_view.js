@@ -1,5 +1,5 @@
-// The state of one market, built from the stream: a snapshot replaces everything, changes are
-// numbered consecutively, and quantities are absolute.
+// The state of one market or family, built from the stream: a snapshot replaces everything, changes
+// are numbered consecutively, and quantities are absolute.
 
 import { digitsOf, isZero, toUnits } from "./decimals.js";
 import { byTime } from "./elements.js";

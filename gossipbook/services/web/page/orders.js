@@ -1,7 +1,9 @@
-// Own orders: the open ones of all markets, then the recently closed ones of the chosen market.
+// Own orders: the open ones of all markets, then the recently closed ones of the chosen market
+// and its family.
 
 import { startAmendment } from "./amendment.js";
-import { $, byTime, fill, make, write } from "./elements.js";
+import { $, byTime, fill, make, makeRef, write, writeRef } from "./elements.js";
+import { findMarket, listedOf, listedSymbol } from "./families.js";
 import { isOpen } from "./market_view.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./order_text.js";
 import { mayLackOwnOrders } from "./standing.js";
@@ -22,16 +24,17 @@ export function setUpOrders(pageState, redrawPage) {
   $("#cancel-all").onclick = () => attempt(() => cancelOrders(state.market.market));
 }
 
-export function drawOrders({ peer, market, view, mayTrade }) {
+export function drawOrders({ peer, market, whole, mayTrade }) {
   shown = holdTimer ? inPlace(currentOrders()) : currentOrders();
   fill(list, shown, { key: ({ id }) => id, create: createRow, show: showRow });
   write($("#orders h2"), mayTrade ? "Your orders" : "Orders of this peer");
   const isSettled = shown.some((order) => order.id === failure?.id && !isOpen(order));
   if (failure?.error?.isOver || isSettled) failure = null; // the list shows what is still open
   write($("#orders .error"), failure?.text ?? "");
-  $("#orders .empty").hidden = !view || shown.length > 0;
-  if (view) write($("#orders .empty"), mayLackOwnOrders(peer) ? "Not known yet" : "No open orders");
-  const here = shown.filter((order) => isOpen(order) && order.market === market.market);
+  $("#orders .empty").hidden = !whole || shown.length > 0;
+  if (whole)
+    write($("#orders .empty"), mayLackOwnOrders(peer) ? "Not known yet" : "No open orders");
+  const here = shown.filter((order) => isOpen(order) && isIn(market, order));
   $("#cancel-all").hidden = !mayTrade || here.length < 2;
   write($("#cancel-all"), `Cancel all in ${market?.market}`);
 }
@@ -43,14 +46,20 @@ export function cancelNewest() {
 }
 
 function currentOrders() {
-  const { view, market, account } = state;
-  const here = view?.newestOrders() ?? [];
-  const elsewhere = (account.orders.value ?? []).filter((order) => order.market !== market.market);
+  const { whole, market, account } = state;
+  const streamed = whole?.newestOrders() ?? [];
+  const elsewhere = (account.orders.value ?? []).filter((order) => !isIn(listedOf(market), order));
   return [
-    ...here.filter(isOpen),
+    ...streamed.filter((order) => isOpen(order) && isIn(market, order)),
+    ...streamed.filter((order) => isOpen(order) && !isIn(market, order)),
     ...elsewhere.reverse().sort(byTime),
-    ...here.filter((order) => !isOpen(order)),
+    ...streamed.filter((order) => !isOpen(order)),
   ];
+}
+
+// Return whether an order is in this market or family.
+function isIn({ market }, order) {
+  return order.market === market || listedSymbol(state.peer.markets, order.market) === market;
 }
 
 // Rows keep their places for a moment, or a click could hit an order that has just moved there.
@@ -73,14 +82,13 @@ function inPlace(orders) {
 function createRow({ id }) {
   const amend = () => {
     const order = shown.find((candidate) => candidate.id === id);
-    const market = state.peer.markets.find((listed) => listed.market === order.market);
-    startAmendment(order, market);
+    startAmendment(order, findMarket(state.peer.markets, order.market));
   };
   return make(
     "li",
     {},
     make("span", { className: "name" }),
-    make("span", {}, make("span", { className: "market" }), make("span")),
+    make("span", {}, make("span", { className: "market" }), make("span"), makeRef()),
     make("span", { className: "state" }),
     make(
       "span",
@@ -93,7 +101,7 @@ function createRow({ id }) {
 
 function showRow(row, order) {
   const [name, description, status, actions] = row.children;
-  const [market, what] = description.children;
+  const [market, what, ref] = description.children;
   const [amendButton, cancelButton] = actions.children;
   const isActive = isOpen(order) && !order.isGone;
   row.className = isActive ? "open" : "";
@@ -101,6 +109,7 @@ function showRow(row, order) {
   write(name, numberOf(order));
   write(market, order.market === state.market.market ? "" : `${order.market} `);
   write(what, whatOf(order));
+  writeRef(ref, order.ref);
   write(status, order.isGone ? "" : stateOf(order, state));
   actions.hidden = !state.mayTrade;
   actions.classList.toggle("idle", !isActive); // invisible, but keeps the row's height

@@ -2,10 +2,12 @@
 
 import { digitsOf, divide, grouped, isZero } from "./decimals.js";
 import { $, write } from "./elements.js";
+import { hasPosition } from "./families.js";
 import { mayLackOwnOrders } from "./standing.js";
 
 export function drawPosition(state) {
-  const { market, account } = state;
+  const { peer, market, account } = state;
+  $("#traded").hidden = !!market && !hasPosition(market, peer);
   const { value, error } = account.position;
   const isUnknown = !!error || lacksPosition(state);
   const position = !isUnknown && value?.market === market?.market ? value : null;

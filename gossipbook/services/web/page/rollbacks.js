@@ -6,6 +6,7 @@
 import { LEDGER_TIMEOUT_MS } from "./account.js";
 import { get, MAX_TRADES } from "./api.js";
 import { compare } from "./decimals.js";
+import { listedSymbol } from "./families.js";
 import { recallList, rememberList } from "./memory.js";
 
 export class Rollbacks {
@@ -28,11 +29,12 @@ export class Rollbacks {
     return this.#load("tentative").map(({ market }) => market);
   }
 
-  // Apply a snapshot or change of any market.
+  // Apply a snapshot or change of any listed market or family.
   follow({ type, market, trades = [], busted = [], reasons = [], final = [] }) {
     const own = trades.filter((trade) => trade.own_side);
     if (type === "change" && !own.length && !busted.length && !final.length) return;
-    const watched = this.#load("tentative").filter((trade) => trade.market === market);
+    const isHere = (trade) => listedSymbol(this.#state.peer.markets, trade.market) === market;
+    const watched = this.#load("tentative").filter(isHere);
     // A replay can keep a trade's id and change its quantity, which rolls the old one back.
     const replaced = new Set([...busted, ...own.map(({ id }) => id)]);
     const gone = watched.filter((trade) => replaced.has(trade.id) && !includes(own, trade));
@@ -44,7 +46,7 @@ export class Rollbacks {
       ...this.#load("tentative").filter(({ id }) => !ended.has(id)),
       ...own.filter((trade) => !trade.final && !final.includes(trade.id)),
     ]);
-    if (type === "snapshot")
+    if (type !== "change")
       this.#missing.set(
         market,
         watched.filter(({ id }) => !ended.has(id)),

@@ -4,6 +4,7 @@
 // in the order of their listing. The prompt applies the same rules, in rounds.py.
 
 import { $, make } from "./elements.js";
+import { findMarket } from "./families.js";
 
 const SHOWN_CLOSED_ROUNDS = 3; // of each series
 
@@ -30,11 +31,15 @@ export function begin(markets) {
 // Return the selection after a change of the markets: the next round, if its market is over.
 export function follow(markets, selection) {
   const { symbol, whenOver, openAtEntry } = selection;
-  const current = markets.find(({ market }) => market === symbol);
+  const current = findMarket(markets, symbol);
   if (!current) return begin(markets); // another network is served at this address now
   if (!isOver(current))
     return whenOver === "next round" ? selection : { ...selection, whenOver: "next round" };
   if (whenOver === "stay") return selection;
+  if (current.parent) {
+    const { ahead, next_slot } = current.parent; // slots that are open together run alongside
+    return ahead === 1 && next_slot ? { ...selection, symbol: next_slot } : selection;
+  }
   const rounds = seriesOf(markets, current);
   const later = rounds
     .slice(rounds.indexOf(current) + 1)

@@ -51,7 +51,7 @@ export function drawTicket(state) {
   const { peer, market, view, mayTrade } = state;
   const { side, kind } = form.elements;
   const closed = whyClosed(market);
-  form.hidden = !mayTrade;
+  form.hidden = !mayTrade || !!market?.family;
   const action = `${side.value === "buy" ? "Buy" : "Sell"} ${market?.market ?? ""}`;
   write($("#send"), closed ?? action);
   $("#send").className = side.value;
@@ -92,7 +92,7 @@ export function fillInPrice(price) {
 }
 
 export function clearTicket() {
-  form.quantity.value = form.price.value = "";
+  form.quantity.value = form.price.value = form.ref.value = "";
   answer = { text: "" };
   isEdited = false;
   interruptedIn = null;
@@ -167,6 +167,7 @@ async function send(market) {
   report(await placeOrder(order));
   if (form.quantity.value !== typed) return; // the next order is being typed
   form.quantity.value = "";
+  if (form.ref.value === order.ref) form.ref.value = "";
   if (document.activeElement.matches("#ticket input")) form.quantity.focus();
 }
 
@@ -174,6 +175,7 @@ function read({ market, tick_size, lot_size }) {
   const { side, kind } = form.elements;
   const quantity = readNumber(form.quantity, "quantity", lot_size);
   const order = { market, side: side.value, quantity };
+  if (form.ref.value) order.ref = form.ref.value;
   if (kind.value === "market") return { ...order, type: "market" };
   order.price = readNumber(form.price, "price", tick_size);
   if (kind.value === "post") order.post_only = true;

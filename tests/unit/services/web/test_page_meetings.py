@@ -213,7 +213,7 @@ def test_clipped_name_keeps_the_digits_of_its_key(shop: Shop) -> None:
     shop.submit(shop.ann, tea("buy", 50, 2))
     own, other = (f"({peer.peer_id.hex()[:8]})" for peer in (shop.ann, shop.bob))
     expect(page.locator(".key")).to_have_text([own, other, own, other])
-    expect(page.locator("#fills bdi")).to_have_text(IMPOSTOR)
+    expect(page.locator("#fills .trader bdi")).to_have_text(IMPOSTOR)
     for width in (1280, 360):
         page.set_viewport_size({"width": width, "height": 800})
         for key in page.locator(".key").all():

@@ -441,7 +441,7 @@ def test_csv_export_has_all_fills_and_escapes_spreadsheet_formulas(
     ]
     assert len({fill["trade_id"] for fill in fills}) == 1_002
     assert {fill["market"] for fill in fills} == {"'=1+1;'@A1,\"x\""}
-    assert list(fills[-1].items())[-1] == ("number", "1001")
+    assert list(fills[-1].items())[-3:] == [("number", "1001"), ("ref", ""), ("other_ref", "")]
     assert all(fill["order_id"].startswith("'=") for fill in fills)
 
 
