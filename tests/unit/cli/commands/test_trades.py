@@ -106,6 +106,7 @@ def test_csv_has_every_final_trade_and_changes_no_file(store: Path, trades: list
 @pytest.mark.long
 def test_json_lines_have_csv_fields_and_unescaped_symbol(store: Path) -> None:
     rows = [{**row, "number": int(row["number"])} for row in rows_of(run("trades", store))]
+    rows = [row | {"buyer_ref": None, "seller_ref": None} for row in rows]
     rows[-1]["market"] = "=1+1"
     assert [json.loads(line) for line in run("trades", store, "--json").stdout.splitlines()] == rows
 

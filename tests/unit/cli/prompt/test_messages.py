@@ -21,7 +21,7 @@ SOURCES = (
     "finality/sync finality/consensus"
 )
 SHELL_WORDS = {"gossipbook", "sudo", *gossipbook.list_commands(None)}  # `ask`, for example
-ONLY_AT_STARTUP = {("checkpoint", "checkpoint.py")}
+ONLY_AT_STARTUP = {("checkpoint", "latest_seal.py")}
 PYTHON_ADVICE = r"\w\(\)|\b[A-Z]\w+\(|force|reduce_by|`membership`"
 
 
