@@ -91,6 +91,16 @@ def record_and_replay(store: Path) -> tuple[dict[str, Any], list[str]]:
     return report, trades.read_text().splitlines()
 
 
+def recorded_trades(recorded: dict[str, Any]) -> list[str]:
+    """Return the lines that a release's `replay --trades` wrote, with today's columns. Before 0.17,
+    no order had a reference.
+    """
+    header, *rows = recorded["trades"]
+    if header.endswith(",maker_ref"):
+        return [header, *rows]
+    return [f"{header},taker_ref,maker_ref", *[f"{row},," for row in rows]]
+
+
 def command(*arguments: object) -> str:
     """Run a subcommand in this process, and return its stdout."""
     result = CliRunner().invoke(gossipbook, [str(argument) for argument in arguments])

@@ -18,6 +18,7 @@ from compatibility.released.stores import (
     load_store,
     named,
     record_and_replay,
+    recorded_trades,
     unpack,
 )
 from compatibility.released.write import KEYS, READ_AT_S, clock_from, limit
@@ -65,7 +66,7 @@ def test_audit_and_replay_reproduce_the_results_of_the_old_release(
 
     replayed, trades = record_and_replay(released.store)
     assert replayed["ok"] and replayed["book_root"] == recorded["replay"]["book_root"]
-    assert set(trades) >= set(recorded["trades"])
+    assert set(trades) >= set(recorded_trades(recorded))
     assert released.store.read_bytes() == before, "reading must not modify the store"
 
 
@@ -80,7 +81,7 @@ def test_archive_file_keeps_the_history_from_before_the_continuation(
         assert differences(recorded[tool], json.loads(command(tool, archive, "--json"))) == []
     replayed, trades = record_and_replay(archive)
     assert differences(recorded["replay"], replayed) == []
-    assert trades == recorded["trades"]
+    assert trades == recorded_trades(recorded)
     released_tape = json.loads(command("replay", packed.with_suffix(".tape"), "--json"))
     assert differences(recorded["replay"], released_tape) == []
 

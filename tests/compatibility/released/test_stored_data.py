@@ -25,6 +25,7 @@ from compatibility.released.stores import (
     command,
     load_store,
     named,
+    recorded_trades,
 )
 from compatibility.released.write import LONG, READ_AT_S, limit
 from support.trio_peers import drain_events
@@ -138,7 +139,7 @@ def test_tape_replays_to_the_same_trades(released: Released, tmp_path: Path) -> 
     trades = tmp_path / "trades.csv"
     replayed = json.loads(command("replay", released.tape, "--json", "--trades", trades))
     assert differences(released.recorded["replay"], replayed) == []
-    assert trades.read_text().splitlines() == released.recorded["trades"]
+    assert trades.read_text().splitlines() == recorded_trades(released.recorded)
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)

@@ -19,6 +19,7 @@ from compatibility.released.stores import (
     named,
     read_json,
     record_and_replay,
+    recorded_trades,
     unpack_tar,
 )
 from compatibility.released.write import KEYS, READ_AT_S, clock_from, limit
@@ -60,7 +61,7 @@ def test_audit_and_replay_reproduce_the_results_of_the_release(store, recorded, 
     replayed, trades = record_and_replay(tmp_path / store)
     assert differences(recorded[store]["audit"], audit) == []
     assert differences(recorded[store]["replay"], replayed) == []
-    assert trades == recorded[store]["trades"]
+    assert trades == recorded_trades(recorded[store])
 
 
 @pytest.mark.long
