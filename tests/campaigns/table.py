@@ -39,7 +39,11 @@ class Campaign(NamedTuple):
 IN_PROCESS = {
     "schedules": Campaign(
         "100 fault schedules per seed, in the simulator",
-        {"usual": "simulated.schedules:play_schedules", "tiny": "simulated.schedules:play_tiny"},
+        {
+            "usual": "simulated.schedules:play_schedules",
+            "tiny": "simulated.schedules:play_tiny",
+            "families": "simulated.schedules:play_families",
+        },
     ),
     "witnesses": Campaign(
         "witnesses lie, fail, change and lose their stores; members fork",
@@ -65,6 +69,8 @@ IN_PROCESS = {
         {
             "usual": "simulated.repeats:play_history",
             "continued": "simulated.continued_repeats:play_continuation",
+            "families": "simulated.repeats:play_labelled_history",
+            "continued-families": "simulated.continued_repeats:play_labelled_continuation",
         },
     ),
     "black-box": Campaign(
@@ -77,6 +83,8 @@ IN_PROCESS = {
             "markets": "blackbox.round_markets:play_cases",
             "levels": "blackbox.run:play_governed_cases",
             "forks": "blackbox.run:play_forking_cases",
+            "families": "blackbox.run:play_family_cases",
+            "tiny-families": "blackbox.run:play_tiny_families",
         },
     ),
     "folders": Campaign(
@@ -98,7 +106,8 @@ IN_PROCESS = {
         {"usual": "open.campaign:play_life", "tiny": "open.campaign:play_tiny"},
     ),
     "byzantine": Campaign(
-        "one peer's messages are rewritten", {"usual": "byzantine.campaign:play_case"}
+        "one peer's messages are rewritten, or it signs false labels",
+        {"usual": "byzantine.campaign:play_case", "families": "byzantine.labels:play_seed"},
     ),
     "further-logs": Campaign(
         "a liar begins many logs", {"usual": "byzantine.further_logs:play_seed"}

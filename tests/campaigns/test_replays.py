@@ -19,6 +19,7 @@ FIRST_SEED = 1_000
 FIXED = {
     "schedules --variant=usual --size=25": 1,
     "schedules --variant=tiny --size=10": 3,
+    "schedules --variant=families --size=10": 1,
     "witnesses --variant=usual": 6,
     "witnesses --variant=members": 4,
     "witnesses --variant=lost-stores": 6,
@@ -30,6 +31,8 @@ FIXED = {
     "ledger --variant=listings": 9,
     "repeats --variant=usual": 100,
     "repeats --variant=continued": 300,
+    "repeats --variant=families": 50,
+    "repeats --variant=continued-families": 100,
     "black-box --variant=usual --size=40": 1,  # with fewer than 25 cases, none has a runaway bot
     "black-box --variant=tiny --size=8": 3,
     "black-box --variant=funds --size=10": 1,
@@ -37,6 +40,8 @@ FIXED = {
     "black-box --variant=markets --size=6": 1,
     "black-box --variant=levels --size=8": 1,
     "black-box --variant=forks --size=6": 1,
+    "black-box --variant=families --size=10": 1,
+    "black-box --variant=tiny-families --size=4": 3,
     "copies --variant=usual": 8,
     "folders --variant=usual": 12,
     "folders --variant=short": 8,
@@ -45,6 +50,7 @@ FIXED = {
     "open --variant=usual": 10,
     "open --variant=tiny": 3,
     "byzantine --variant=usual": 12,
+    "byzantine --variant=families": 10,
     "further-logs --variant=usual": 15,
     "requests --variant=usual": 4,
     "measures --variant=usual": 4,

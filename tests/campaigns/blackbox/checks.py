@@ -13,10 +13,11 @@ from math import inf
 
 from campaigns.blackbox.bills import BillChecker
 from campaigns.blackbox.closes import check_closes
+from campaigns.blackbox.families import FamilyChecker
 from campaigns.blackbox.funds_checks import FundsChecker
 from campaigns.blackbox.history import Attempt, History, Intent, Sample, require
 from campaigns.blackbox.ledger_checks import LedgerChecker
-from campaigns.blackbox.readers import book_rows
+from campaigns.blackbox.readers import book_rows, has_one_good
 from campaigns.blackbox.reference import Logged, Reference
 from campaigns.blackbox.round_checks import RoundChecker, check_terms, signed_forms
 from campaigns.blackbox.settlement import SettlementChecker
@@ -27,6 +28,7 @@ import gossipbook as gb
 from gossipbook.book.payload import Cancellation, Placement, Replacement, dated, to_instructions
 from gossipbook.genesis import ms_at
 from gossipbook.log.ids import key_of_log, located
+from gossipbook.sim.families import has_families
 
 
 class Checker:
@@ -42,6 +44,9 @@ class Checker:
     async def check_all(self, listings: list[gb.Market] | None) -> None:
         """Check all guarantees. ``listings`` are the run's market changes, if they are known."""
         self._check_markets(listings)
+        families = FamilyChecker(self._history, self._peers, self.reference, self._counts)
+        if has_families(self.reference.genesis):
+            families.check_all()
         if self._history.terms:
             check_terms(self._history, self.reference)
             RoundChecker(self._history, self._tap, self.reference, self._counts).check_all()
@@ -59,6 +64,7 @@ class Checker:
             self._check_exposures()
             self._check_retention()
             await LedgerChecker(self._history, self._tap, self._peers, self.reference).check_all()
+            await families.check_feeds()
             await SettlementChecker(
                 self._history, self._tap, self._peers, self.reference
             ).check_all()
@@ -73,7 +79,7 @@ class Checker:
             for market, naive in self.reference.markets.items():
                 rows = book_rows(peer._replicated_book(market))
                 require(rows == naive.orders(), "books equal the replay", f"{peer!r} in {market}")
-                for author in list(self.reference.commands):
+                for author in list(self.reference.commands) if has_one_good(naive.market) else ():
                     shown = peer.position(market, author)
                     summed = self.reference.member_position(market, peer.keys_of(author))
                     require(
@@ -297,10 +303,14 @@ class Checker:
                     for command in signed
                     if command.command_id in resting
                     and command.client_id <= call.last_client_id
-                    and call.market in (None, command.command_id.market)
+                    and call.market in (None, *self._symbols_of(command))
                     and self._must_know(command, call.ended_s)
                 ]
                 require(not left, "cancel_orders leaves nothing", f"{left} at {call.ended_s:.3f} s")
+
+    def _symbols_of(self, command: Logged) -> tuple[str, str]:
+        """Return the symbol of a command's market, and the listed one."""
+        return command.command_id.market, self.reference.listed(command.command_id.market)
 
     def _cancelled_too_late(self, signed: list[Logged], *, after_seal: int) -> set[gb.OrderId]:
         """Return the targets of the cancels that a patient market's close rejected after a seal."""
@@ -308,7 +318,7 @@ class Checker:
         for command_id, cancel, _, entry in signed:
             if (
                 not isinstance(cancel, Cancellation)
-                or not reference.markets[command_id.market].market.patient
+                or not reference.revisions[cancel.market].patient
             ):
                 continue
             seal = reference.seal_covering(entry)
@@ -420,6 +430,6 @@ class Checker:
             if is_later and isinstance(command, Replacement) and command.quantity:
                 target = {"seq": command.target_seq, "index": command.target_index}
                 order_ids.discard(command_id._replace(**target))
-        since = self.reference.seals[sample.seal].command_counts[market]
+        since = self.reference.seals[sample.seal].command_counts[self.reference.listed(market)]
         fills = self.reference.fills(market, sample.author, since)
         return [fill for fill in fills if fill.order_id in order_ids]

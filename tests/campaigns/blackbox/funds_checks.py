@@ -10,10 +10,11 @@ from datetime import timedelta
 
 from campaigns.blackbox.history import Account, History, require
 from campaigns.blackbox.readers import accounts, present_ms
-from campaigns.blackbox.reference import Reference
+from campaigns.blackbox.reference import Reference, funded_symbols, suffix_of
+from reference.families import close_ms_of, is_slot_open
 
 import gossipbook as gb
-from gossipbook.genesis import time_at
+from gossipbook.genesis import ms_at, time_at
 from gossipbook.peer.inspection import key_position
 
 BACKDATING = timedelta(seconds=2)
@@ -31,17 +32,20 @@ class FundsChecker:
         self._check_hours()
         for sample in self._history.samples:
             state, when = reference.seals[sample.seal], f"at seal {sample.seal}"
-            for market in state.markets:
-                if shown := sample.accounts.get(market.symbol):
-                    self._check_accounts(market, shown, sample.seal, when)
-                    _compare(market, shown, state.available[market.symbol], when)
+            for symbol, shown in sample.accounts.items():
+                market = state.market(reference.listed(symbol))
+                if shown:
+                    self._check_accounts(market, shown, sample.seal, f"({symbol}) {when}")
+                    _compare(market, shown, state.available[symbol], f"({symbol}) {when}")
         for peer in self._peers:
-            for symbol, naive in reference.markets.items():
-                if naive.market.funds:
+            for naive in reference.markets.values():
+                if naive.market.funds and not naive.market.family:
                     self._check_positions(peer, naive.market)
+                for symbol in funded_symbols(naive.market, _last_trade_ms(naive)):
                     shown, now_ms = accounts(peer, symbol, keys, final=False), present_ms(peer)
                     self._check_accounts(naive.market, shown, -1, "at the end")
-                    expected = {key: naive.available(key, now_ms) for key in keys}
+                    slot = suffix_of(symbol, naive.market)
+                    expected = {key: naive.available(key, now_ms, slot) for key in keys}
                     _compare(naive.market, shown, expected, f"at the end, at {peer!r}")
 
     def _check_accounts(
@@ -95,9 +99,14 @@ class FundsChecker:
                 time = max(trade.time, time_at(reference.seals[seal].time_ms) - BACKDATING)
             else:
                 markets, time = reference.genesis.markets, trade.time
-            (market,) = [market for market in markets if market.symbol == trade.market]
+            (market,) = [
+                market for market in markets if market.symbol == reference.listed(trade.market)
+            ]
             time = trade.time if market.patient else time
             is_open = (market.opens or time) <= time and (not market.closes or time < market.closes)
+            if market.every:
+                closes_ms = close_ms_of(market, suffix_of(trade.market, market))
+                is_open &= is_slot_open(market, closes_ms, ms_at(time))
             require(is_open, "nothing trades outside the hours", f"{trade} at {time} in {market}")
 
     def _final_trades(self) -> set[gb.Trade]:
@@ -109,6 +118,10 @@ class FundsChecker:
             peer.trades(market.symbol) for peer in self._peers for market in peer.genesis.markets
         ]
         return {trade for trades in lists for trade in trades}
+
+
+def _last_trade_ms(naive) -> int:
+    return max((ms_at(trade.time) for trade in naive.all_trades()), default=0)
 
 
 def _compare(

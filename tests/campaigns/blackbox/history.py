@@ -112,6 +112,23 @@ class Bill(NamedTuple):
     """A seal that was final before the peer started, if the peer had to learn of it."""
 
 
+class ClosedSlot(NamedTuple):
+    """The ledger and the own bill of a slot, read after ``wait_until_closed``."""
+
+    symbol: str
+    member: gb.PeerId
+    trades: list[gb.Trade]
+    bill: Position
+
+
+@dataclass
+class Feed:
+    """What a member has read with ``final_fills``."""
+
+    cursor: str | None = None
+    fills: list[gb.Fill] = field(default_factory=list)
+
+
 @dataclass
 class Delivery:
     """One update of a subscription to final events."""
@@ -202,6 +219,9 @@ class History:
     intents: list[Intent] = field(default_factory=list)
     cancels: list[CancelAll] = field(default_factory=list)
     closes: list[CloseWait] = field(default_factory=list)
+    closed_slots: list[ClosedSlot] = field(default_factory=list)
+    feeds: dict[int, Feed] = field(default_factory=dict)
+    """By peer index, across restarts, lost stores and lost keys."""
     terms: list[Terms] = field(default_factory=list)
     """The terms that the host of the rounds has listed, in order."""
     policies: list[str] = field(default_factory=list)

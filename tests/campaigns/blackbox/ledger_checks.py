@@ -75,7 +75,7 @@ class LedgerChecker:
         return [
             number
             for number, state in enumerate(self._reference.seals[: page.seals.start])
-            if state.command_counts[page.market] == page.paused_at
+            if state.command_counts[self._reference.listed(page.market)] == page.paused_at
         ]
 
     def _check_gaps(self) -> None:
@@ -125,11 +125,13 @@ class LedgerChecker:
         trading hours.
         """
         reference = self._reference
-        symbols = {market.symbol for market in reference.revisions if market.has_terms}
+        symbols = {
+            market.symbol for market in reference.revisions if market.has_terms or market.every
+        }
         targets = {
             command_id._replace(seq=command.target_seq, index=command.target_index)
             for command_id, command, *_ in reference.commands[author]
-            if isinstance(command, Replacement) and command_id.market in symbols
+            if isinstance(command, Replacement) and reference.listed(command_id.market) in symbols
         }
         return {
             target
@@ -153,5 +155,5 @@ def _is_outcome_of(shown: gb.OrderStatus, expected: gb.OrderStatus) -> bool:
         outcomes.append(("cancelled", "expired"))
     if outcomes and expected.state != "filled":
         outcomes.append(("cancelled", None))  # the ledger shows neither reasons nor rejections
-    terms = attrgetter("side", "filled", "time")
+    terms = attrgetter("side", "filled", "time", "ref")
     return terms(shown) == terms(expected) and (shown.state, shown.reason) in outcomes

@@ -7,11 +7,13 @@ from math import inf
 
 import trio
 from campaigns.blackbox.history import Account, Delivery, History, Page, Poll, Sample, require
+from campaigns.blackbox.reference import funded_symbols
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.market_data import Positions
 from gossipbook.peer.inspection import key_position
+from gossipbook.sim.families import items_of, open_symbols
 
 SAMPLE_EVERY_S = 0.7
 
@@ -97,10 +99,13 @@ async def fill_gaps(peer: gb.Peer, market: str, deliveries: list[Delivery]) -> N
 async def ledger_reader(peer: gb.Peer, history: History) -> None:
     """Read pages of the ledger with random arguments."""
     while True:
-        market = random.choice(peer.genesis.markets).symbol
+        listed = random.choice(peer.genesis.markets)
+        symbol = listed.symbol
+        if listed.family and not listed.every:
+            symbol = random.choice([symbol, *items_of(listed)])
         with suppress(gb.HistoryForgotten):  # no peer with the blocks is linked
             names = random.sample(ARGUMENTS, random.choice((0, 1, 1, 2, 3)))
-            await read_page(peer, history, market, **random_query(history, market, names))
+            await read_page(peer, history, symbol, **random_query(history, listed.symbol, names))
         await trio.sleep(random.choice((0.05, 1, 3)))
 
 
@@ -135,7 +140,7 @@ def _paused_at(peer: gb.Peer, symbol: str) -> int | None:
     """Return a market's number of final commands if a seal waits for the pause after a deep replay
     to end, and otherwise None.
     """
-    market = peer.replica.market(symbol)
+    market = peer.replica.market_with(symbol)
     is_paused = market.has_pending_seal and peer.running.now_us < market.earliest_apply_us()
     return market.final_count if is_paused else None
 
@@ -157,6 +162,10 @@ class Recorder:
     def _markets(self) -> list[str]:
         return [market.symbol for market in self._peer.genesis.markets]
 
+    @property
+    def _goods(self) -> list[str]:
+        return [market.symbol for market in self._peer.genesis.markets if has_one_good(market)]
+
     async def run(self, *, subscribes: bool) -> None:
         """Sample until cancelled. With ``subscribes``, also compare positions with aggregates.
 
@@ -175,7 +184,7 @@ class Recorder:
                 self._sample()
 
     async def _subscribe_to_new_markets(self, stack: AsyncExitStack) -> None:
-        for market in self._markets:
+        for market in [market.symbol for market in self._peer.genesis.markets if not market.family]:
             for final in (False, True) if self._peer.genesis.witnesses else (False,):
                 if (market, final) not in self._aggregates:
                     positions = Positions()
@@ -253,13 +262,13 @@ class Recorder:
                 market: book_rows(peer._replicated_book(market, final=True))
                 for market in self._markets
             },
-            {market: peer.position(market, final=True) for market in self._markets},
+            {market: peer.position(market, final=True) for market in self._goods},
             peer.caught_up,
             {order.order_id for order in orders},
             {
-                market.symbol: accounts(peer, market.symbol, self._history.keys, final=True)
+                symbol: accounts(peer, symbol, self._history.keys, final=True)
                 for market in peer.genesis.markets
-                if market.funds
+                for symbol in funded_symbols(market, peer.replica.sealed.time_ms)
             },
             self._exposures(),
             peer.keys_of(peer.peer_id),
@@ -270,8 +279,11 @@ class Recorder:
             self._poll_fills(market)
 
     def _exposures(self) -> dict[str, dict]:
+        peer = self._peer
+        families = [market for market in peer.genesis.markets if market.family]
+        parts = [open_symbols(family, time_at(present_ms(peer)))[0] for family in families]
         with suppress(gb.PositionUnknown):
-            return {market: self._peer.exposure(market) for market in self._markets}
+            return {market: peer.exposure(market) for market in (*self._goods, *parts)}
         return {}
 
     def _poll_fills(self, market: str) -> None:
@@ -283,6 +295,11 @@ class Recorder:
         except gb.HistoryForgotten as error:
             self._history.prunings.append(str(error))
         self._cursors[market] = until
+
+
+def has_one_good(market: gb.Market) -> bool:
+    """Return whether the quantities of a listed market can be added: not those of items."""
+    return bool(market.every) or not market.family
 
 
 def accounts(

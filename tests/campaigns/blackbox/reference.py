@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from campaigns.blackbox.tap import Tap
+from reference.families import covers, split_label, symbol_in
 from reference.matching import Amounts
 from reference.replay import naive_replay
 from reference.revisions import RevisedMarket
@@ -19,6 +20,7 @@ from reference.revisions import RevisedMarket
 import gossipbook as gb
 from gossipbook.book.annotated import decode_entry
 from gossipbook.book.payload import Instruction
+from gossipbook.genesis import time_at
 from gossipbook.log.entry import KIND_APPROVAL, NO_ENTRY, Entry
 from gossipbook.log.ids import numbered
 from gossipbook.log.seal import NO_SEAL
@@ -118,9 +120,13 @@ class Reference:
         listed = tuple(naive.market for naive in markets)
         time_ms = self._times_ms[len(self.seals)]
         available = {
-            naive.market.symbol: {key: naive.available(key, time_ms - 2_000) for key in self._keys}
+            symbol: {
+                key: naive.available(key, time_ms - 2_000, suffix_of(symbol, naive.market))
+                for key in self._keys
+            }
             for naive in markets
-            if naive.market.funds and len(self.seals) in self._sampled
+            if len(self.seals) in self._sampled
+            for symbol in funded_symbols(naive.market, time_ms)
         }
         predecessors = {new: old for old, new in successors.items()}
         state = dict(log_lengths), listed, counts, books, time_ms, predecessors, available
@@ -132,6 +138,12 @@ class Reference:
         }
         revision_count = sum(naive.revision_count for naive in markets)
         self.seals.append(AfterSeal(*state, revision_count, expired))
+
+    def listed(self, symbol: str) -> str:
+        """Return the symbol of a market's family, or that of a listed market."""
+        if symbol in self.markets:
+            return symbol
+        return next(market.symbol for market in self.revisions if covers(market, symbol))
 
     def seal_covering(self, entry: Entry) -> int:
         """Return the number of the seal that made this entry final."""
@@ -187,8 +199,10 @@ class Reference:
         """Return the trades between two cursors. A command count is also a valid cursor."""
         start, _ = unpack_position(since)
         end = None if until is None else unpack_position(until)[0]
-        commands = self.markets[market].events[start:end]
-        return [event for events in commands for event in events if isinstance(event, gb.Trade)]
+        listed = self.listed(market)
+        commands = self.markets[listed].events[start:end]
+        trades = [event for events in commands for event in events if isinstance(event, gb.Trade)]
+        return [trade for trade in trades if market in (listed, trade.market)]
 
     def page(
         self,
@@ -206,6 +220,7 @@ class Reference:
         ``seal``.
         """
         state = self.seals[: seal + 1][-1]  # a later seal can only let orders expire
+        symbol, market = market, self.listed(market)
         trades = self.trades(market, until=state.command_counts[market])
         is_cut = after is None and (start, limit, since) != (None, None, None)
         start, read = start or 0, len(self.trades(market, until=since or 0))
@@ -215,6 +230,7 @@ class Reference:
             number
             for number in (range(unread.start, later[0]) if later and is_cut else unread)
             if author in (None, trades[number].taker.author, trades[number].maker.author)
+            and symbol in (market, trades[number].market)
             and (after is None or after <= trades[number].time)
             and number not in later
         ][:limit]
@@ -251,6 +267,17 @@ class Reference:
         return _sum_of([fill for fill in fills if fill.order_id.author in keys])
 
 
+def funded_symbols(market: gb.Market, time_ms: int) -> list[str]:
+    """Return the symbol of a market with funds, or those of its slots around a time."""
+    if not market.every or not market.funds:
+        return [market.symbol] if market.funds else []
+    return [market.slot(time_at(max(0, time_ms - 2_000)), later) for later in range(3)]
+
+
+def suffix_of(symbol: str, listed: gb.Market) -> bytes:
+    return symbol.removeprefix(listed.symbol[:-1]).encode() if listed.family else b""
+
+
 def _sum_of(fills: list[gb.Fill]) -> Position:
     buys = [fill for fill in fills if fill.side == "buy"]
     sells = [fill for fill in fills if fill.side == "sell"]
@@ -279,12 +306,18 @@ def _seals_up_to(tap: Tap, seal_id: bytes) -> list:
     return seals[::-1]
 
 
+def _symbol_of(instruction: Instruction, listed: gb.Market) -> str:
+    return symbol_in(listed, split_label(instruction.label)[0]) or listed.symbol
+
+
 def _commands_in(entry: Entry, revisions: tuple[gb.Market, ...]) -> list[Logged]:
     instructions, client_ids, _ = decode_entry(entry.kind, entry.payload, len(revisions))
     key, number = numbered(entry.author, entry.seq)
     return [
         Logged(
-            gb.CommandId(revisions[instruction.market].symbol, key, number, index),
+            gb.CommandId(
+                _symbol_of(instruction, revisions[instruction.market]), key, number, index
+            ),
             instruction,
             client_ids[index] if client_ids else 0,
             entry,

@@ -10,6 +10,7 @@ from campaigns.blackbox.history import History, Terms, require
 from campaigns.blackbox.reference import Logged, Reference
 from campaigns.blackbox.rounds import OWN_CHANGE_ONLY, SYMBOL
 from campaigns.blackbox.tap import Tap
+from reference.families import close_ms_of, split_label
 
 import gossipbook as gb
 from gossipbook.book.payload import Cancellation, Instruction, Placement
@@ -133,7 +134,7 @@ def known_revisions(command: Logged, tap: Tap, reference: Reference) -> list[int
     return [
         number
         for number, market in enumerate(reference.revisions[first:end], first)
-        if market.symbol == command.command_id.market
+        if market.symbol == reference.revisions[first].symbol
     ]
 
 
@@ -148,7 +149,10 @@ def signed_forms(
     caps_ms = [close_ms if close_ms > command.signed_ms else 0 for close_ms in closes_ms]
     if any(follows_extension(command, number, reference) for number in known):
         caps_ms.append(0)
-    earlier = [m for m in revisions[: known[-1] + 1] if m.symbol == command.command_id.market]
+    listed = revisions[known[0]]
+    if listed.every:
+        wanted = with_cap(wanted, close_ms_of(listed, split_label(wanted.label)[0]))
+    earlier = [m for m in revisions[: known[-1] + 1] if m.symbol == listed.symbol]
     if any(market.closes == gb.HALTED for market in earlier):  # the call may have waited
         caps_ms += [close_ms for close_ms in closes_ms if close_ms > ms_at(gb.HALTED)]
     return [with_cap(wanted, cap_ms) for cap_ms in caps_ms]

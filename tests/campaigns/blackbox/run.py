@@ -21,6 +21,7 @@ from campaigns.blackbox.bills import biller
 from campaigns.blackbox.checks import Checker
 from campaigns.blackbox.closes import watch_closes
 from campaigns.blackbox.endings import Endings
+from campaigns.blackbox.families import ITEMS, SLOTS, feed_reader, item_subscriber, slot_closer
 from campaigns.blackbox.floods import play_floods
 from campaigns.blackbox.governance import (
     ACCEPTING_S,
@@ -38,7 +39,14 @@ from campaigns.blackbox.reference import Reference
 from campaigns.blackbox.rounds import SYMBOL, Rounds, RoundsPlayer, draw_rounds
 from campaigns.blackbox.settlement import grant_funds, treasurer, wait_for_grants
 from campaigns.blackbox.tap import Tap
-from campaigns.blackbox.terms import PATIENT_CHANGES, at, lower_funds, with_changes, with_terms
+from campaigns.blackbox.terms import (
+    ENDOWMENTS,
+    PATIENT_CHANGES,
+    at,
+    lower_funds,
+    with_changes,
+    with_terms,
+)
 from campaigns.blackbox.trader import Trader
 from campaigns.blackbox.wakings import checking_wakings
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -52,6 +60,7 @@ from gossipbook import testing
 from gossipbook.book.payload import Placement
 from gossipbook.gossip.overlay.status_flags import StatusFlag
 from gossipbook.sim import filler
+from gossipbook.sim.families import has_families
 from gossipbook.sim.schedule import Step
 from gossipbook.util.disk import scratch_folder
 
@@ -114,6 +123,15 @@ PATIENT_NETWORKS = (
 
 FORKING_NETWORKS = ((3, 1, None), (4, 1, None), (4, 1, [0, 3]), (6, 4, None))
 """They have a trader who is no witness, and another plain member to hold his last orders."""
+
+FAMILY_NETWORKS = (
+    (4, 4, None),
+    (5, 4, None),
+    (4, 3, None),
+    (5, 4, [4]),
+    (3, 1, None),
+    (3, 0, None),
+)
 
 TCP_SHARE = 0.25
 TRADING_AFTER_STEPS_S = 3.0
@@ -197,7 +215,13 @@ def case_of(*steps: Step, peers: int = 5, witnesses: int = 4, **options) -> Case
 
 @st.composite
 def cases(
-    draw, faults=testing.DEFAULT_FAULTS, *, behind_nat=False, has_guests=False, networks=()
+    draw,
+    faults=testing.DEFAULT_FAULTS,
+    *,
+    behind_nat=False,
+    has_guests=False,
+    networks=(),
+    markets=MARKETS,
 ) -> Case:
     """Draw a network and a fault schedule.
 
@@ -212,7 +236,7 @@ def cases(
         kinds = ["listing", *draw(few)]
     if "sleep" in faults and draw(st.booleans()):
         kinds = ["sleep", *draw(few)]
-    genesis = _genesis(16_384, MARKETS, is_open=False)
+    genesis = _genesis(16_384, markets, is_open=False)
     with patch("gossipbook.testing.strategies.check_possible"):  # kinds are drawn for any network
         schedules = testing.schedules(
             genesis,
@@ -222,7 +246,7 @@ def cases(
             spare_programs=False,
             dialable=dialable,
         )
-    case = _draw_case(draw, draw(schedules))
+    case = _draw_case(draw, draw(schedules))._replace(markets=markets)
     return case._replace(has_guests=True, is_open=False) if has_guests else case
 
 
@@ -396,6 +420,39 @@ def patient_cases(draw) -> Case:
 
 
 @st.composite
+def family_cases(draw, *, networks=FAMILY_NETWORKS) -> Case:
+    """Draw a case with slots, which mostly have funds, with items, and with references. Some have
+    a trader who forks by accident.
+    """
+    focus = "partition", "membership", "absence", "lost_store", "listing"
+    faults = draw(st.sampled_from((testing.FAULT_KINDS, focus)))
+    case = draw(cases(faults, networks=networks, markets=(SLOTS, MARKETS[0], ITEMS)))
+    random, schedule = Random(_seed_of(case)), case.schedule
+    steps = schedule.steps
+    if schedule.peers - schedule.witnesses >= 2 and not schedule.dialable and random.random() < 0.3:
+        story = fork_story(author=schedule.witnesses, holder=schedule.peers - 1)
+        steps = *story, *_renumbered(steps, after=3)
+    slots = replace(SLOTS, funds=random.choice((None, *ENDOWMENTS)))
+    if slots.funds and schedule.witnesses and random.random() < 0.3:
+        steps = draw(with_changes(steps, [slots], ["raise"]))
+    return case._replace(
+        schedule=replace(schedule, steps=steps),
+        markets=(slots, *case.markets[1:]),
+        is_open=case.is_open and not slots.funds,
+    )
+
+
+def play_family_cases(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    return check_cases(family_cases(), draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+@with_tiny_windows
+def play_tiny_families(seed: int, *, size: int = 50, shrink: int = 1) -> Counter[str]:
+    drawn = family_cases(networks=WITNESSLESS_NETWORKS)
+    return check_cases(drawn, draws=size, draw_seed=seed, shrinks=bool(shrink))
+
+
+@st.composite
 def governed_cases(draw) -> Case:
     """Draw a case in which the witnesses raise the protocol level, use its rules, or both."""
     peers, witnesses, dialable = draw(st.sampled_from(GOVERNED_NETWORKS))
@@ -545,6 +602,7 @@ def check_case(case: Case) -> Counter[str]:
     endings = Endings(counts, case.seed)
     cluster_type = GuestCluster if case.has_guests else testing.LiveCluster
     counts["schedules with guests"] = int(case.has_guests)
+    counts["schedules with several witnesses"] = int(schedule.witnesses > 1)
     counts["schedules over TCP"] = int(schedule.link.tcp)
     with (
         scratch_folder() as folder,
@@ -629,6 +687,11 @@ async def _program(
             nursery.start_soon(treasurer, peer, history, index)
             for market in case.markets:
                 nursery.start_soon(watch_closes, peer, history, market.symbol)
+        if subscribes and has_families(peer.genesis):
+            nursery.start_soon(item_subscriber, peer)
+            if peer.genesis.witnesses:
+                nursery.start_soon(slot_closer, peer, history)
+                nursery.start_soon(feed_reader, peer, history, index)
         if case.rounds:
             nursery.start_soon(biller, peer, history, tap)
             nursery.start_soon(Trader(peer, history).trade_while_open, SYMBOL)
@@ -671,7 +734,7 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "unknown reasons": sum(
             (order.state, order.reason) == ("cancelled", None) for order in history.outcomes
         ),
-        "new symbols": len(reference.markets) - len(MARKETS),
+        "new symbols": len(reference.markets) - len(reference.genesis.markets),
         **_revision_counts(reference.revisions),
         **Counter(
             event.reason
@@ -684,7 +747,7 @@ def _counts(history: History, reference: Reference) -> dict[str, int]:
         "replaced keys": len(reference.predecessors),
         "orders in later revisions": sum(
             isinstance(command.instruction, Placement)
-            and command.instruction.market >= len(MARKETS)
+            and command.instruction.market >= len(reference.genesis.markets)
             for commands in reference.commands.values()
             for command in commands
         ),

@@ -140,8 +140,9 @@ class SettlementChecker:
         for (index, market, member), books in self._history.books.items():
             await close_period(random.choice(self._peers), market, member, books, None)
             self._check_books(f"peer {index} in {market}", market, member, books)
-        for market in self._reference.markets:
-            await self._check_net(random.choice(self._peers), market)
+        for market, naive in self._reference.markets.items():
+            if not naive.market.family:
+                await self._check_net(random.choice(self._peers), market)
 
     def _check_grants(self) -> None:
         symbol = self._reference.genesis.markets[0].symbol

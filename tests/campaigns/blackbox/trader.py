@@ -3,6 +3,7 @@
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
@@ -15,6 +16,8 @@ from campaigns.blackbox.own_writes import (
 )
 
 import gossipbook as gb
+from gossipbook.genesis import time_at
+from gossipbook.sim.families import REFERENCES, drawn_slots, has_families, items_of
 
 NOT_PLACED = (*gb.RETRYABLE_ERRORS, gb.UsageError, gb.ClientIdTooOld, gb.IdentityForked)
 """The errors that, according to the documentation of ``submit``, mean nothing was submitted."""
@@ -118,7 +121,9 @@ class Trader:
         """Submit crossing sells and buys in quick succession."""
         market = self._market()
         for side in ("sell", "buy") * 8:
-            order = gb.LimitOrder(market.symbol, side, price=100, quantity=market.lot_size)
+            order = gb.LimitOrder(
+                market.symbol, side, price=100, quantity=market.lot_size, ref=self._ref()
+            )
             await self._submit(self._new_intent(order))
             await trio.sleep(0.002)
 
@@ -158,7 +163,9 @@ class Trader:
             )
 
     async def _reuse_id(self) -> None:
-        """Check that reusing an open order's client id for the opposite side is refused."""
+        """Check that reusing an open order's client id for the opposite side is refused, or with
+        families for another reference.
+        """
         peer = self._peer
         open_ids = {order.order_id for order in peer.orders() if order.final}
         for intent in self._intents_with_id():
@@ -166,6 +173,8 @@ class Trader:
             if results and results[0].order.order_id in open_ids and peer.can_submit:
                 side = "buy" if intent.command.side == "sell" else "sell"
                 other = gb.LimitOrder(intent.command.market, side, price=100, quantity=1)
+                if has_families(peer.genesis) and random.random() < 0.7:
+                    other = replace(intent.command, ref="another")
                 with suppress(*NOT_PLACED):
                     receipt = await peer.submit(other, client_id=intent.client_id)
                     require(False, "a reused client id is refused", f"{other} got {receipt}")
@@ -182,7 +191,7 @@ class Trader:
                         intent.denied_s.append(trio.current_time())
 
     async def _cancel_all(self) -> None:
-        market = random.choice((None, self._market().symbol, self._market().symbol))
+        market = random.choice((None, self._listed().symbol, self._market().symbol))
         last_id = len(self._history.intents)
         with suppress(*NOT_PLACED):
             check_cancels_are_read(self._peer, await self._peer.cancel_orders(market))
@@ -260,6 +269,19 @@ class Trader:
         return intent
 
     def _market(self) -> gb.Market:
+        """Draw a fixed market, an item, or a slot that is usually open."""
+        listed = self._listed()
+        if listed.every:
+            now = time_at(self._peer.running.present_ms)
+            return self._peer.genesis.market(listed.slot(now, random.choice(drawn_slots(listed))))
+        if listed.family:
+            return self._peer.genesis.market(random.choice(items_of(listed)[:2]))
+        return listed
+
+    def _ref(self) -> str | None:
+        return random.choice(REFERENCES) if has_families(self._peer.genesis) else None
+
+    def _listed(self) -> gb.Market:
         """Draw a market in its current units, favouring the one listed or revised last."""
         genesis = self._peer.genesis
         return random.choice((*genesis.markets, *genesis.later_revisions[-1:] * 2))
@@ -267,7 +289,7 @@ class Trader:
     def _order(self) -> gb.LimitOrder | gb.MarketOrder:
         if random.random() < 0.1:
             market, side = self._market(), random.choice(("buy", "sell"))
-            return gb.MarketOrder(market.symbol, side, quantity=_quantity(market))
+            return gb.MarketOrder(market.symbol, side, quantity=_quantity(market), ref=self._ref())
         options = random.choice(
             (
                 *[{}] * 5,
@@ -283,7 +305,9 @@ class Trader:
         price, quantity = _price(market), _quantity(market)
         if market.patient:
             options.pop("expires", None)
-        return gb.LimitOrder(market.symbol, side, price=price, quantity=quantity, **options)
+        return gb.LimitOrder(
+            market.symbol, side, price=price, quantity=quantity, ref=self._ref(), **options
+        )
 
 
 def _price(market: gb.Market) -> Decimal:

@@ -3,7 +3,7 @@
 from collections import Counter
 
 import pytest
-from campaigns.simulated.continued_repeats import play_continuation
+from campaigns.simulated.continued_repeats import play_continuation, play_labelled_continuation
 from campaigns.simulated.last_words import play_with_last_words
 from campaigns.simulated.listings import play_listing_scenario
 
@@ -30,3 +30,9 @@ def test_state_is_preserved_across_listings_and_a_continuation() -> None:
 def test_job_that_runs_again_leaves_the_book_of_a_network_that_was_never_continued() -> None:
     tally = sum(map(play_continuation, range(60)), Counter())
     assert tally["repeats"] > 100 and tally["unsent"] > 100, tally
+
+
+@pytest.mark.long
+def test_job_that_runs_again_with_other_labels_keeps_each_order() -> None:
+    tally = sum(map(play_labelled_continuation, range(10)), Counter())
+    assert tally["repeats"] and tally["unsent"], tally

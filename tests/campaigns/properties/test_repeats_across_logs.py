@@ -6,8 +6,16 @@ from random import Random
 
 import pytest
 import trio
-from campaigns.simulated.repeats import NOW_MS, History, draw_market, model_of, play_history
+from campaigns.simulated.repeats import (
+    NOW_MS,
+    History,
+    draw_market,
+    model_of,
+    play_history,
+    play_labelled_history,
+)
 from reference.authors import START_MS, TestAuthor, fresh
+from support.edits import Edit, plant
 from support.repetition import repeated
 from support.tiny_windows import SIZES_BY_SEED, tiny_windows
 from support.virtual_time import run_in_virtual_time
@@ -24,6 +32,20 @@ BATCH = 6
 def test_replicas_agree_with_the_reference(first_seed):
     counts = sum(map(play_history, range(first_seed, first_seed + BATCH)), Counter())
     assert all(counts[name] for name in ("repeats", "forks", "packings", "swaps", "cached starts"))
+
+
+@pytest.mark.long
+def test_replicas_agree_with_the_reference_in_a_family():
+    assert play_labelled_history(0)["repeats"]
+
+
+@pytest.mark.long
+@pytest.mark.release
+def test_histories_find_a_repeat_that_ignores_labels(monkeypatch):
+    plant(Edit("repeats._terms", "terms + command.label", "terms"), monkeypatch)
+    with pytest.raises(AssertionError):
+        for seed in range(30):
+            play_labelled_history(seed)
 
 
 @pytest.mark.long

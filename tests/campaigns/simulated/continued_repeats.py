@@ -3,6 +3,8 @@
 The continuation includes a prefix of each run, and one store holds some of the rest. Afterwards
 the job cancels and amends orders by their old ids. The book must be the one that the reference
 model gives to all those commands in a network that was never continued.
+
+With labels, the orders are in a family of items, and a run may give one another item or reference.
 """
 
 from collections import Counter
@@ -14,6 +16,7 @@ from reference.replay import naive_replay
 
 import gossipbook as gb
 from gossipbook.book.annotated import EntryCommands, expiry_digest, expiry_of
+from gossipbook.book.labels import suffix_in
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import (
     BUY,
@@ -34,6 +37,8 @@ from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.stored import StoredState
 
 GENESIS = gb.Genesis("continued", [gb.Market("A", "1", "1")], start=START_MS)
+FAMILY = gb.Genesis("continued", [gb.Market("A/*", family=True)], start=START_MS)
+LABELS = b"a", b"b", b"a job-1", b"a job-2", b"b job-1"
 HOUR_MS = 3_600_000
 NOW_MS = START_MS + 60_000
 """No order expires by then."""
@@ -41,42 +46,60 @@ NOW_MS = START_MS + 60_000
 
 def play_continuation(seed: int, *, size: int = 8) -> Counter[str]:
     """Play a job of up to ``size`` calls. Raises AssertionError if the book differs."""
-    random = Random(f"continued repeats {seed}")
-    founder, first = TestAuthor(1, GENESIS), TestAuthor(2, GENESIS)
+    return _play(Random(f"continued repeats {seed}"), GENESIS, size)
+
+
+def play_labelled_continuation(seed: int, *, size: int = 8) -> Counter[str]:
+    return _play(Random(f"continued labels {seed}"), FAMILY, size)
+
+
+def _play(random: Random, genesis: gb.Genesis, size: int) -> Counter[str]:
+    founder, first = TestAuthor(1, genesis), TestAuthor(2, genesis)
     job = draw_job(random, random.randint(2, size))
+    (market,) = genesis.markets
+    if market.family:
+        job = [call._replace(label=random.choice(LABELS)) for call in job]
     logs = [first, *[first.further(draw, count=random.randrange(6)) for draw in (1, 2, 3)]]
     runs = [Run(random, log, job) for log in random.sample(logs, random.randint(2, 4))]
     times_ms = iter(range(1, 5_000))
-    included = [founder.write(Placement(0, SELL, 50, 1_000, GTC))]
+    offer = Placement(0, SELL, 50, 1_000, GTC, label=b"a offer" if market.family else b"")
+    included = [founder.write(offer)]
     for run in runs:
         included += run.sign(random.choice((0, len(job), random.randrange(len(job)))), times_ms)
     held_runs = random.sample(runs, random.randrange(len(runs) + 1))
     unsent = [entry for run in held_runs for entry in run.sign(len(job), times_ms)]
     held = [entry for run in held_runs for entry in run.log.entries]
 
-    ticks = random.choice((1, 10))
-    market = gb.Market("A", "1" if ticks == 1 else "0.1", "1")
-    terms = GENESIS.changed(markets=[market], witnesses=[founder.author])
-    made = continue_store(GENESIS, stored(included), founder.author, terms)
+    ticks = 1 if market.family else random.choice((1, 10))
+    if ticks > 1:
+        market = gb.Market("A", "0.1", "1")
+    terms = genesis.changed(markets=[market], witnesses=[founder.author])
+    made = continue_store(genesis, stored(included), founder.author, terms)
     if random.random() < 0.2:  # the store misses a whole network
         again = StoredState(checkpoint=made.write.checkpoint, clock_high_water=at(5_000))
         made = continue_store(made.genesis, again, founder.author, accept_loss=True)
-    store = Store(random, first, made.genesis, made.write.checkpoint, held)
+    store = Store(random, first, genesis, made.genesis, made.write.checkpoint, held)
     store.sign_unsent()
 
     # If the first log skips nothing, another entry may take the seq of one of its unsent orders.
     is_safe = made.write.checkpoint.inheritance.get(first.author).skipped
     moved = set() if is_safe else {entry.seq for entry in unsent if entry.author == first.author}
     orders = [order for run in runs for order in run.orders if order[0] not in moved]
-    changes = [draw_change(random, order) for order in random.sample(orders, min(len(orders), 3))]
+    suffixes = {order: suffix for run in runs for order, suffix in run.orders.items()}
+    changes = [
+        draw_change(random, order)._replace(label=suffixes[order])
+        for order in random.sample(orders, min(len(orders), 3))
+    ]
     for change in changes:
         store.submit(in_units(change, 0, ticks, 1))
     later = first.further(4)
     expected = included + unsent + [later.write(change, hlc=at(6_000)) for change in changes]
 
-    model = naive_replay(GENESIS, expected, until_ms=NOW_MS)["A"]
-    found = [(order.side, order.price, order.quantity) for order in store.book().orders]
-    assert found == [order[1:] for order in model.orders()]
+    model = naive_replay(genesis, expected, until_ms=NOW_MS)[market.symbol]
+    found = [
+        (it.order_id.market, it.ref, it.side, it.price, it.quantity) for it in store.book().orders
+    ]
+    assert found == [(it.market, model.refs[it[1:]], *terms) for it, *terms in model.orders()]
     old = [count_before(numbered(entry.author, entry.seq)[1]) for entry in included[1:]]
     assert all(entry.seq > max(old, default=-1) for entry in store.signed), "a number recurs"
     reasons = Counter(getattr(events[0], "reason", "") for events in model.events)
@@ -113,7 +136,8 @@ class Run:
 
     def __init__(self, random: Random, log: TestAuthor, job: list[Instruction]) -> None:
         self._random, self.log, self._job = random, log, job
-        self.orders: list[tuple[int, int]] = []
+        self.orders: dict[tuple[int, int], bytes] = {}
+        """The suffix of each order."""
 
     def sign(self, end: int, times_ms: Iterator[int]) -> list[Entry]:
         """Sign the next calls, up to the place ``end``."""
@@ -122,9 +146,12 @@ class Run:
     def _sign(self, place: int, time_ms: int) -> Entry:
         command = self._job[place]
         if isinstance(command, Placement):
-            self.orders.append((self.log.number(place), 0))
+            if command.label and self._random.random() < 0.2:
+                command = command._replace(label=self._random.choice(LABELS))
+            self.orders[self.log.number(place), 0] = suffix_in(command.label)
         else:
-            command = command._replace(target_seq=self.log.number(command.target_seq))
+            seq = self.log.number(command.target_seq)
+            command = command._replace(target_seq=seq, label=self.orders[seq, 0])
         if getattr(command, "price", 0) and self._random.random() < 0.15:
             command = command._replace(expires_ms=draw_expiry(self._random))
         digests = [expiry_digest([command])] if expiry_of(command) else []
@@ -140,6 +167,7 @@ class Store:
         self,
         random: Random,
         author: TestAuthor,
+        previous: gb.Genesis,
         genesis: gb.Genesis,
         state: Checkpoint,
         held: list[Entry],
@@ -147,7 +175,7 @@ class Store:
         self._random, self._keypair, self._genesis = random, author.keypair, genesis
         self._key = author.author
         self.signed: list[Entry] = []
-        followed = follow(GENESIS, stored(held), self._key, genesis, has_certificate=True)
+        followed = follow(previous, stored(held), self._key, genesis, has_certificate=True)
         self._start(followed.write.checkpoint)
         if not self._replica.has_begun:
             self._replica.install_checkpoint(state.with_metadata(b""), local_ms=NOW_MS)
@@ -191,7 +219,7 @@ class Store:
 
     def book(self) -> gb.Book:
         self._replica.apply_pending(now_us=0, local_ms=NOW_MS, at_once=True)
-        return self._replica.market("A").engine.book()
+        return self._replica.market(self._genesis.markets[0].symbol).engine.book()
 
 
 def stored(entries: list[Entry]) -> StoredState:

@@ -6,9 +6,12 @@ hours. Each replica receives its own copies of the entries in its own order, pac
 from a cache. Whenever it has applied what it holds, it must agree with the reference model.
 Replicas must also agree at each cut, since peers report a ``Divergence`` otherwise, and none may
 rebuild an engine.
+
+With labels, the first market is a family, and some repeats have another suffix or reference.
 """
 
 from collections import Counter, deque
+from datetime import timedelta
 from random import Random
 
 from reference.authors import START_MS, TestAuthor, at, fresh, naive_log
@@ -18,6 +21,7 @@ from support.tiny_windows import SIZES_BY_SEED, tiny_windows
 
 import gossipbook as gb
 from gossipbook.book.annotated import MAX_DIGEST, EntryCommands
+from gossipbook.book.labels import label_for, ref_in, suffix_in
 from gossipbook.book.order_types import FOK, GTC, IOC, POST_ONLY
 from gossipbook.book.payload import (
     Cancellation,
@@ -46,7 +50,20 @@ def play_history(seed: int, *, size: int = 36) -> Counter[str]:
     random = Random(f"repeats {seed}")
     markets = [draw_market(random, "A"), gb.Market("B")]
     genesis = gb.Genesis("repeats", markets, start=START_MS)
-    entries = History(random, genesis).draw(size)
+    return _play(seed, random, genesis, History(random, genesis).draw(size))
+
+
+def play_labelled_history(seed: int, *, size: int = 36) -> Counter[str]:
+    """Play a history in a family of items or slots, and with references in both markets."""
+    random = Random(f"labelled repeats {seed}")
+    slots = {"every": timedelta(seconds=5), "ahead": 2}
+    terms = random.choice(({"family": True, "funds": None}, slots, slots))
+    markets = [draw_market(random, "A/*", **terms), gb.Market("B")]
+    genesis = gb.Genesis("repeats", markets, start=START_MS)
+    return _play(seed, random, genesis, LabelledHistory(random, genesis).draw(size))
+
+
+def _play(seed: int, random: Random, genesis: gb.Genesis, entries: list[Entry]) -> Counter[str]:
     with tiny_windows(**SIZES_BY_SEED[seed % len(SIZES_BY_SEED)]) as counts:
         peers = [
             Peer(random, genesis, packs=False, is_watched=True),
@@ -67,7 +84,7 @@ def play_history(seed: int, *, size: int = 36) -> Counter[str]:
     return counts + Counter(histories=1)
 
 
-def draw_market(random: Random, symbol: str) -> gb.Market:
+def draw_market(random: Random, symbol: str, **fixed) -> gb.Market:
     terms = {
         "self_trade": random.choice(SELF_TRADE_POLICIES),
         "funds": dict.fromkeys(KEYS, gb.Funds(quantity=12, cash=60)),
@@ -76,7 +93,7 @@ def draw_market(random: Random, symbol: str) -> gb.Market:
         "closes": time_at(START_MS + SPAN_MS - 2_000),
     }
     chosen = {name: value for name, value in terms.items() if random.random() < 0.3}
-    return gb.Market(symbol, "1", "1", **chosen)
+    return gb.Market(symbol, "1", "1", **chosen | fixed)
 
 
 class History:
@@ -169,6 +186,50 @@ class History:
 
     def _expiry(self, time_ms: int) -> int:
         return START_MS + time_ms + self._random.randrange(-500, 8_000)
+
+
+class LabelledHistory(History):
+    """Gives the commands labels. A repeat mostly keeps its label, and a change its target's."""
+
+    def __init__(self, random: Random, genesis: gb.Genesis) -> None:
+        super().__init__(random, genesis)
+        self._family = genesis.markets[0]
+
+    def _command(self, log: TestAuthor, time_ms: int) -> Instruction:
+        command = super()._command(log, time_ms)
+        orders = self._orders[log.keypair.peer_id]
+        if not isinstance(command, Placement) and self._random.random() < 0.9:
+            for order, *place in orders:
+                if tuple(place) == command[1:3]:
+                    return command._replace(label=suffix_in(order.label))
+        return self._labelled(command, self._suffix(command, time_ms), self._ref())
+
+    def _varied(self, log: TestAuthor, command: Instruction, time_ms: int) -> Instruction:
+        command, kind = super()._varied(log, command, time_ms), self._random.randrange(10)
+        suffix = self._suffix(command, time_ms) if kind == 0 else suffix_in(command.label)
+        return self._labelled(command, suffix, self._ref() if kind == 1 else ref_in(command.label))
+
+    def _labelled(self, command: Instruction, suffix: bytes, ref: str | None) -> Instruction:
+        """Set the label, and usually cap an order at its slot's close, as a signer does."""
+        if not isinstance(command, Placement):
+            return command._replace(label=suffix)
+        closes_ms = self._family._family.hours_ms(suffix).stop
+        if closes_ms and command.price and self._random.random() < 0.95:
+            command = command._replace(expires_ms=min(command.expires_ms or closes_ms, closes_ms))
+        return command._replace(label=label_for(suffix, ref))
+
+    def _suffix(self, command: Instruction, time_ms: int) -> bytes:
+        if self._random.random() < 0.04:
+            return self._random.choice((b"", b"a"))
+        if command.market:
+            return b""
+        if not self._family.every:
+            return self._random.choice((b"a", b"b"))
+        slot = self._family.slot(time_at(START_MS + time_ms), self._random.choice((0, 1, 1)))
+        return self._family._suffix_of(slot)
+
+    def _ref(self) -> str | None:
+        return self._random.choice((None, "job-1", "job-2"))
 
 
 def model_of(genesis: gb.Genesis, entries: list[Entry]):
@@ -271,6 +332,10 @@ class Peer:
             history = self.replica.history(symbol)
             for key in self._random.sample(sorted(market.statuses), min(6, len(market.statuses))):
                 assert history.status_of(key) == market.statuses[key]
+            trades = market.all_trades()
+            for part in {trade.market for trade in trades}:
+                expected = [trade for trade in trades if trade.market == part]
+                assert self.replica.queries.trades(part, None, final=False) == expected
 
 
 def _packed_in(state: PagedState) -> list:

@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 from hypothesis import HealthCheck, Phase, find, settings
+from support.edits import Edit, plant
 
 import gossipbook as gb
 from gossipbook.sim import Cluster, adversaries, checkers, strategies
@@ -108,3 +109,17 @@ def test_adversary_trades_in_items_and_slots():
     adversaries.Backdater(cluster, 2, interval_s=0.1).begin()
     cluster.run_for(1)
     assert cluster.peers[0].trades("ITEM/*") and cluster.peers[0].trades("CPU/*")
+
+
+def test_checker_finds_a_trade_between_two_items(monkeypatch):
+    plant(Edit("MatchingEngine._in_market", "base_of(suffix)", "base_of(b'a')"), monkeypatch)
+    with pytest.raises(AssertionError, match="a trade joins ITEM/b and ITEM/a"):
+        checkers.check_families(traded_cluster())
+
+
+def test_checker_finds_an_overdrawn_slot(monkeypatch):
+    plant(Edit("Balances.covers_placement", ..., "return True"), monkeypatch)
+    cluster = Cluster(GENESIS, peers=3)
+    cluster.submit(0, [order("CPU/2026-01-01T00:00:20", "sell")] * 11)
+    with pytest.raises(AssertionError, match=r"CPU/2026-01-01T00:00:20: \w+ is overdrawn"):
+        checkers.check_funds(cluster)
