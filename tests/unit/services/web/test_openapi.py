@@ -94,6 +94,8 @@ async def test_schemathesis_finds_no_deviation_from_the_openapi_document(tmp_pat
         tighten(document)
         names = {"author": list(KEYS), "member": list(KEYS)}
         restrict(document, {"market": ["TEA", "JAM", "CPU/*"], "id": order_ids, **names})
+        feed = document["paths"]["/api/final_fills"]["get"]["parameters"]
+        feed[:] = [parameter for parameter in feed if parameter["name"] != "wait"]  # 25 s each
         amendment = document["paths"]["/api/orders"]["patch"]["requestBody"]["content"]
         amendment["application/json"]["example"] = {"reduce_by": "1"}  # random ones are invalid
         (tmp_path / "openapi.json").write_text(json.dumps(document))
