@@ -148,10 +148,9 @@ class Api:
         async def dispatch(request: Request) -> Any:
             if request.method in ("GET", "HEAD"):
                 return await self._read(by_method["GET"], request)
-            write = respond_on_shutdown(partial(self._write, by_method[request.method]))
-            return await write(request)
+            return await self._write(by_method[request.method], request)
 
-        return Route(path, dispatch, methods=list(by_method))
+        return Route(path, respond_on_shutdown(dispatch), methods=list(by_method))
 
     async def _read(self, operation: Operation, request: Request) -> EventStream | Response:
         if request.method == "HEAD" and operation.path == STREAM_PATH:

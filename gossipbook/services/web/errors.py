@@ -104,12 +104,14 @@ async def report_failure_after_submit(request: Request, error: FailedAfterSubmit
 
 
 def respond_on_shutdown(handler: Handler) -> Handler:
-    """Wrap a write handler so that it sends a JSON error if server shutdown cancels it."""
+    """Wrap a handler so that it sends a JSON error if server shutdown cancels it."""
 
     async def handle(request: Request) -> Response:
         try:
             return await handler(request)
         except asyncio.CancelledError:
+            if request.method not in WRITE_METHODS:
+                return error_response("PeerClosed", "the server is stopping; try again later", 503)
             message = f"the server stopped before the request was complete; {OUTCOME_UNKNOWN}"
             return error_response("ServerError", message, 500)
 

@@ -128,6 +128,24 @@ async def test_waiting_feed_ends_at_a_fill_or_with_an_empty_page():
         assert (len(page["fills"]), round(trio.current_time() - start_s)) == (2, 28)
 
 
+@pytest.mark.long
+@real_time
+async def test_waiting_feed_gets_503_when_the_server_stops(monkeypatch):
+    async def wait_for_fills(*cursor, **options):
+        is_waiting.set()
+        await trio.sleep_forever()
+
+    async def request():
+        assert (await api.request("GET /api/final_fills?wait=true")).error == (503, "PeerClosed")
+
+    is_waiting = trio.Event()
+    async with gb.open_peers(GENESIS, 1, witnesses=1) as (peer,), trio.open_nursery() as nursery:
+        monkeypatch.setattr(peer, "final_fills", wait_for_fills)
+        async with api_of(peer) as api:
+            nursery.start_soon(request)
+            await is_waiting.wait()
+
+
 @virtual_time
 async def test_cut_off_peer_gives_no_empty_page_and_no_client_id():
     host, member = gb.Keypair.generate(), gb.Keypair.generate()
