@@ -115,6 +115,7 @@ class Checker:
             for intent in self._history.intents
             for attempt in intent.attempts
             if isinstance(attempt.error, gb.HistoryForgotten | gb.ClientIdTooOld)
+            and not self._is_overtaken(intent, attempt)
         ]
         gaps = [
             f"peer {index} missed {delivery.gap} in {market}"
@@ -124,6 +125,20 @@ class Checker:
         ]
         losses = [*self._history.prunings, *errors, *gaps]
         require(not losses, "cursors and client ids survive listings", "; ".join(losses[:3]))
+
+    def _is_overtaken(self, intent: Intent, attempt: Attempt) -> bool:
+        """Return whether a call was rightly refused: as far as its peer could know, its client id
+        was unused, and a higher one had been submitted.
+        """
+        return (
+            isinstance(attempt.error, gb.ClientIdTooOld)
+            and "is unused" in str(attempt.error)
+            and not any(self._must_know(it, attempt.began_s) for it in self._logged(intent))
+            and any(
+                later.author == intent.author and later.created_s <= attempt.ended_s
+                for later in self._history.intents[intent.client_id :]
+            )
+        )
 
     def _check_forks(self) -> None:
         for key in map(key_of_log, self.reference.forked):
