@@ -47,7 +47,7 @@ def test_fork_of_a_member_passes():
 BUGS = {
     "passes for final": Edit("LostEntries.restore", ..., "return"),
     "has not reported": Edit("VoidReports._report", ..., "return"),
-    "count twice": Edit("PrunedCalls.find", ..., "return None"),
+    "count twice": Edit("OwnLog.take_repeated", ..., "return [], []"),
     "wrong closed keys": Edit("generations.may_have_next", ..., "return False"),
 }
 

@@ -25,7 +25,8 @@ from gossipbook.market_data import Depth
 from gossipbook.replica.listing import Listing
 
 OWN = keypair(1)
-GENESIS = replace(CO_OP, members=(OWN.peer_id,), witnesses=(OWN.peer_id,))
+MARKETS = (*CO_OP.markets, gb.Market("ITEM/*", family=True))
+GENESIS = replace(CO_OP, markets=MARKETS, members=(OWN.peer_id,), witnesses=(OWN.peer_id,))
 
 METHODS = {name: method for name, method in vars(aio.Peer).items() if not name.startswith("_")}
 CALLS = {name for name, method in METHODS.items() if inspect.iscoroutinefunction(method)}
@@ -66,6 +67,7 @@ class Bench:
             "client_id": 1,
             "command_id": receipt.order_id,
             "function": lambda peer: peer.wait_until_caught_up(),
+            "family": "ITEM/*",
             "invitation": await self.finish(self.peer.invite()),
             "key": OWN.peer_id,
             "listing": Listing(FINER_TEA, (), 1),

@@ -68,7 +68,7 @@ async def test_every_write_echoes_its_client_id_and_takes_effect_once() -> None:
 @real_time
 async def test_status_reports_the_highest_client_id_even_after_pruning() -> None:
     async with gb.open_peers(CO_OP, 1, witnesses=1) as (peer,):
-        for client_id in (500, 900):  # the clock was set back
+        for client_id in (500, 900):
             await peer.place(gb.MarketOrder("TEA", "buy", quantity=1), client_id=client_id)
         await pass_live_checkpoints(peer)
         async with api_of(peer) as api:
