@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 
-from gossipbook.book.commands import CommandId, OrderId, label_of
+from gossipbook.book.commands import CommandId, OrderId, short_name_of
 from gossipbook.book.events import Fill, OrderState, OrderStatus
 from gossipbook.book.labels import suffix_in
 from gossipbook.book.payload import Instruction, Placement
@@ -35,10 +35,10 @@ class Receipt:
         return self._seen_by(self.command_id.seq)
 
     def __str__(self) -> str:
-        text = f"{label_of(self.command_id)} stored for {self.command_id.market}"
+        text = f"{short_name_of(self.command_id)} stored for {self.command_id.market}"
         if self.order_id == self.command_id:
             return text
-        return f"{text}, to change order {label_of(self.order_id)}"
+        return f"{text}, to change order {short_name_of(self.order_id)}"
 
     def __reduce__(self) -> tuple[type[Receipt], tuple[object, ...]]:
         seen_by = _AsItWas(self.seen_by())
