@@ -8,6 +8,7 @@ import gc
 import inspect
 import re
 from contextlib import chdir
+from datetime import UTC, datetime, timedelta
 from enum import Enum, IntEnum, StrEnum
 from functools import cache, cached_property, partial
 from importlib import import_module
@@ -32,6 +33,7 @@ from gossipbook.util.plain import plain
 KEYPAIR = gb.Keypair.from_seed(bytes(32))
 TEA = gb.Market("TEA")
 GENESIS = gb.Genesis("club", [TEA])
+STALL = gb.Genesis("stall", [gb.Market("ITEM/*", family=True)])
 CLUB = GENESIS.changed(members=[KEYPAIR.peer_id], witnesses=[KEYPAIR.peer_id])
 BUY, SELL = (gb.LimitOrder("TEA", side, price=5, quantity=1) for side in ("buy", "sell"))
 RANGES = {"ticks": (1, 9), "lots": (1, 9)}
@@ -52,6 +54,9 @@ EXEMPT = {
 
 def networks(call):
     market = call(gb.Market, "TEA", 100, "0.25", "cancel-both", max_open_orders=9)
+    hour = timedelta(hours=1)
+    slots = call(gb.Market, "CPU/*", family=True, every=hour, ahead=200)
+    call(slots.slot, datetime(2026, 1, 1, tzinfo=UTC), 100)
     call(market.amending, TEA, clear=["funds"])
     call(market.price_to_ticks, "200")
     call(market.round_price, 250, "sell")
@@ -75,8 +80,8 @@ def networks(call):
 
 
 def values(call):
-    call(gb.LimitOrder, "TEA", "buy", price="1.5", quantity=2, time_in_force="ioc")
-    call(gb.MarketOrder, "TEA", "sell", quantity=2)
+    call(gb.LimitOrder, "TEA", "buy", price="1.5", quantity=2, time_in_force="ioc", ref="job")
+    call(gb.MarketOrder, "TEA", "sell", quantity=2, ref="job")
     order_id = call(gb.OrderId.parse, f"TEA/{KEYPAIR.peer_id.hex()}/1/2")
     call(gb.CancelOrder, order_id)
     call(gb.ReplaceOrder, order_id, price=1, quantity=2)
@@ -93,7 +98,7 @@ def faults_and_adversaries(call):
     samples = {"store": "lost", "kind": "Forger", "what": "book", "market": "TEA"}
     samples |= dict.fromkeys(("group", "lengths", "authors"), (1, 2))
     samples["until"] = "submit"
-    others = {"cluster": gb.sim.Cluster(GENESIS), "intents": (BUY,)}
+    others = {"cluster": gb.sim.Cluster(GENESIS), "intents": (BUY,), "order": BUY}
     special = (strategies.Schedule, strategies.ScheduleRun, strategies.MarketListing)
     for module in (strategies, adversaries, testing):
         for cls in [getattr(module, name) for name in module.__all__]:
@@ -113,6 +118,7 @@ def schedules(call):
         call(strategies.links, max_loss_percent=5),
         call(strategies.fault_schedules, dialable=[0], faults=["crash"], **counts, **RANGES),
         call(testing.schedules, GENESIS, dialable=[0], **options, **RANGES),
+        call(testing.schedules, STALL, items=["ITEM/a"], **options),
     ):
         first = settings(database=None, phases=[Phase.generate], derandomize=True)
         call.note(find(strategy, lambda _: True, settings=first))
@@ -255,6 +261,9 @@ async def peers(call):
         await call(peer.wait_until_listed, "TEA")
         await call(peer.bill, "TEA", 0, end=0, member=peer.peer_id.hex())
         call(peer.join, "elsewhere")
+    async with gb.open_peers(STALL, 1, seed=1) as (peer,):
+        await peer.submit(gb.LimitOrder("ITEM/a", "buy", price=1, quantity=1))
+        call(peer.symbols, "ITEM/*")
 
 
 async def stores_and_transports(call):
@@ -453,7 +462,7 @@ def public_functions():
                 is_received = (
                     issubclass(value, Exception)
                     or tuple in value.__bases__
-                    or value.__module__.endswith(".events")
+                    or value.__module__.endswith("events")
                     or any(path.endswith(f".{name}") for path in PRIVATE_CONSTRUCTORS)
                 )
                 if not is_received:
