@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 from hypothesis import HealthCheck, Phase, find, settings
+from hypothesis.stateful import run_state_machine_as_test
 from support.edits import Edit, plant
 
 import gossipbook as gb
@@ -123,3 +124,18 @@ def test_checker_finds_an_overdrawn_slot(monkeypatch):
     cluster.submit(0, [order("CPU/2026-01-01T00:00:20", "sell")] * 11)
     with pytest.raises(AssertionError, match=r"CPU/2026-01-01T00:00:20: \w+ is overdrawn"):
         checkers.check_funds(cluster)
+
+
+@pytest.mark.long
+def test_machine_trades_in_slots():
+    markets = set()
+
+    class Machine(strategies.ClusterMachine):
+        genesis = gb.Genesis("slots", [SLOTS], members=KEYS)
+
+        def must_hold(self):
+            for peer in self.cluster.correct_peers:
+                markets.update(trade.market for trade in peer.trades("CPU/*"))
+
+    run_state_machine_as_test(Machine, settings=settings(QUICK, max_examples=1, deadline=None))
+    assert "CPU/2026-01-01T00:00:10" in markets

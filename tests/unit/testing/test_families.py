@@ -69,3 +69,25 @@ def test_items_must_be_in_a_family_of_items(items):
 @given(testing.schedules(GENESIS, peers=3, witnesses=1, faults=["listing", "absence"]))
 def test_drawn_listings_and_absences_can_be_played_beside_families(schedule):
     testing.run_programs(schedule, GENESIS, {1: seller("sword")}, allow_idle=True)
+
+
+@pytest.mark.long
+def test_sweeps_move_the_prices_of_the_slot_that_a_reactive_program_watches():
+    slots = gb.Market("CPU/*", every=timedelta(minutes=15))
+    genesis, refs = gb.Genesis("slots", [slots]), set()
+
+    async def taker(peer):
+        while not peer.book(slot := slots.slot(peer.now())).best_ask:
+            await trio.sleep(0.2)
+        await peer.submit(gb.MarketOrder(slot, "buy", quantity=1, ref="job-17"), retry=True)
+
+    @settings(QUICK, max_examples=6)
+    @testing.given_schedules(testing.schedules(genesis, peers=2, faults=["disk_full"]))
+    def search(schedule):
+        def check(peers):
+            refs.update(fill.other_ref for fill in peers[1].fills())
+
+        testing.run_programs(schedule, genesis, {0: taker}, check=check, rest=True)
+
+    search()
+    assert "job-17" in refs
