@@ -29,6 +29,11 @@ def check_order_is_read(
     history.reads_before_replays += peer.replica.has_work_before_tail
 
 
+def is_replaying_own_entries(peer: gb.Peer) -> bool:
+    packer = peer.running.packer
+    return packer is not None and packer.holds_own_entries
+
+
 def check_cancels_are_read(peer: gb.Peer, receipts: list[gb.Receipt]) -> None:
     cancelled = {receipt.order_id for receipt in receipts}
     # A patient market rejects cancels after its close.

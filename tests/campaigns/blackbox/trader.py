@@ -13,6 +13,7 @@ from campaigns.blackbox.own_writes import (
     check_cancels_are_read,
     check_order_is_read,
     check_quote_is_cancelled,
+    is_replaying_own_entries,
 )
 
 import gossipbook as gb
@@ -209,12 +210,14 @@ class Trader:
 
     async def _submit(self, intent: Intent, updates: gb.Subscription | None = None) -> None:
         with self._attempt(intent) as attempt:
-            with trio.move_on_after(random.choice((0.001, 1, 10))):
+            with trio.move_on_after(random.choice((0.001, 1, 10))) as limit:
                 attempt.receipt = await self._peer.submit(
                     intent.command, client_id=intent.client_id, retry=attempt.retries
                 )
             attempt.outcome = "stored" if attempt.receipt else "not placed"
         is_order = isinstance(intent.command, gb.LimitOrder | gb.MarketOrder)
+        if limit.cancel_called and is_replaying_own_entries(self._peer):
+            return  # a cancelled `submit` returns its receipt without waiting for that replay
         if self._reads_writes and attempt.receipt and is_order and len(intent.attempts) == 1:
             check_order_is_read(self._peer, attempt.receipt, updates, self._history)
 
