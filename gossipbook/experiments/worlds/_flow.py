@@ -82,9 +82,10 @@ class Flow:
 
 def first_market(settings: dict[str, Any]) -> gb.Market:
     """Return the market or family of the load."""
+    count = _symbol_count(settings)
     if "family.every_s" in settings:
         every = timedelta(seconds=settings["family.every_s"])
-        return gb.Market(f"{SYMBOL}/*", *SIZES, every=every, ahead=_symbol_count(settings))
+        return gb.Market(f"{SYMBOL}/*", *SIZES, every=every, ahead=count)
     if "family.symbols" in settings:
         return gb.Market(f"{SYMBOL}/*", *SIZES, family=True)
     return gb.Market(SYMBOL, *SIZES)
