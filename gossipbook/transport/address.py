@@ -23,7 +23,9 @@ PIN_BYTES = 12
 _LEGACY_IPV4 = re.compile(r"(0[xX][0-9a-fA-F]+|[0-9]+)(\.(0[xX][0-9a-fA-F]+|[0-9]+))*")
 """Legacy IPv4 notations that resolvers accept: "127.1", "2130706433", "0x7f.1"."""
 
-_WITH_SECRET = re.compile(rf":\d+/\w{{{PIN_BYTES * 8 // 5 + 1}}}")
+_WITH_SECRET = re.compile(rf":\d+/(?![0-9a-f]{{64}})\w{{{PIN_BYTES * 8 // 5 + 1}}}")
+"""A port and more than a pin. A slot's order id looks alike, but has a key: ...T10:45/KEY/0/0."""
+
 _TO_JOIN = "run `gossipbook join INVITATION` (join_market), or give only its HOST:PORT"
 
 _NEEDS_ZONE = ip_network("fe80::/10")

@@ -105,3 +105,10 @@ async def test_bill_fails_instead_of_waiting_for_ever_for_an_absent_witness() ->
         await bob.do("buy 1 9 in ITEM/sword")
         with pytest.raises(gb.GossipbookError, match="still uncertain after 30 s"):
             await bob.do("bill in ITEM/sword")
+
+
+async def test_full_id_of_an_order_in_a_slot_is_not_taken_for_an_invitation() -> None:
+    async with desk(ALICE, WITH_SLOTS) as alice:
+        _, fields = await alice.do("buy 1 9 in CPU/next")
+        await alice.do(f"cancel {fields['order']['id']}")
+        assert alice.peer.orders() == []
