@@ -50,6 +50,7 @@ NAMES = {
 REMEDIES = {
     r"`Market\.slot\(time\)` returns such a symbol": "/api/symbols lists the open ones",
     r"`await peer\.bill\(.*": "add up the final fills of /api/fills instead",
+    r"final_fills, None to begin, or a datetime.*": "/api/final_fills, or leave it out to begin",
     r"pass datetime\.fromisoformat\('(.*?)'\)": r"give after=\1",
 }
 """The library's remedies that name a Python call, as patterns, and what a client does instead."""

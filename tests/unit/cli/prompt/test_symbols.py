@@ -1,5 +1,8 @@
 """Families at the prompt: typed symbols, the current market, summaries and notifications."""
 
+import re
+from datetime import timedelta
+
 import pytest
 import trio
 from support.virtual_time import virtual_time
@@ -112,3 +115,33 @@ async def test_full_id_of_an_order_in_a_slot_is_not_taken_for_an_invitation() ->
         _, fields = await alice.do("buy 1 9 in CPU/next")
         await alice.do(f"cancel {fields['order']['id']}")
         assert alice.peer.orders() == []
+
+
+@pytest.mark.parametrize(
+    ("line", "remedy"),
+    [
+        ("position in ITEM/sword", "the command `bill` sums"),
+        ("book in CPU/*", "or write CPU/next$"),
+        ("final-fills from x", "leave out `from`"),
+        ("symbols TEA/*", "`markets` shows"),
+        ("book in TEA/green", "as by --family"),
+    ],
+)
+async def test_error_names_a_remedy_that_needs_no_python(line: str, remedy: str) -> None:
+    async with desk(ALICE, FAMILIES.changed(markets=[ITEMS, SLOTS, gb.Market("TEA/*")])) as alice:
+        with pytest.raises(gb.UsageError, match=remedy):
+            await alice.do(line)
+
+
+@pytest.mark.long
+async def test_gap_in_the_final_fills_names_words_that_get_past_it() -> None:
+    genesis = FAMILIES.changed(checkpoint_every=16)
+    pair = [gb.LimitOrder("ITEM/pin", side, price=1, quantity=1) for side in ("buy", "sell")]
+    async with desk(ALICE, genesis, keep_trades=timedelta(seconds=25)) as alice:
+        for _ in range(9):
+            await alice.peer.place(pair * 8)
+            await trio.sleep(10)
+        with pytest.raises(gb.HistoryUnavailable) as caught:
+            await alice.do("final-fills")
+        (advised,) = re.findall("write `(.*)`", str(caught.value))
+        assert (await alice.do(f"final-fills {advised}")).fields["fills"]

@@ -97,7 +97,7 @@ async def test_final_fills_are_read_by_slot_and_from_one_feed():
         for route, remedy in [
             ("position?market=ITEM/axe", "add up the final fills of /api/fills"),
             ("book?market=CPU/*", "/api/symbols lists the open ones"),
-            ("final_fills?cursor=", "invalid cursor"),
+            ("final_fills?cursor=", "/api/final_fills, or leave it out"),
             ("final_fills?cursor=a&after=2030-01-01T00:00:00Z", "not both"),
         ]:
             reply = await api.request(f"GET /api/{route}")
