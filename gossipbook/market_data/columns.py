@@ -17,7 +17,8 @@ def columns(rows: Iterable[object] | Book) -> dict[str, list[object]]:
     ``rows`` are records from a peer or an aggregate (trades, fills, orders, commands, price levels,
     candles), or a book, which gives its orders. Prices and quantities become floats, ids become
     strings, and times remain aware datetimes. A field that a row lacks is None. Trades also have
-    the columns ``id``, ``buyer`` and ``seller``, with keys in hex.
+    the columns ``id``, ``buyer`` and ``seller``, with keys in hex. Fills, orders and commands also
+    have ``market``.
     """
     cells = [_cells(row) for row in (rows.orders if isinstance(rows, Book) else rows)]
     names = dict.fromkeys(name for row in cells for name in row)
@@ -36,7 +37,10 @@ def _cells(row: object) -> dict[str, object]:
         names = list(row._fields)
     else:
         raise TypeError(f"{row!r} has no named fields; give records from a peer or an aggregate")
-    return {name: _plain(getattr(row, name)) for name in names}
+    cells = {name: _plain(getattr(row, name)) for name in names}
+    if isinstance(order_id := getattr(row, "order_id", None), CommandId):
+        cells["market"] = order_id.market
+    return cells
 
 
 def _outcome(event: Event) -> dict[str, object]:

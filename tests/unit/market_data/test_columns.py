@@ -56,6 +56,12 @@ def test_book_converts_to_columns_of_its_orders() -> None:
     assert (table["side"], table["price"], table["quantity"]) == (["sell"], [9.5], [2.0])
 
 
+def test_fills_orders_and_commands_name_their_market() -> None:
+    records = sample_records()
+    for name in ("fills", "orders", "book", "commands"):
+        assert set(columns(records[name])["market"]) == {"TEA"}, name
+
+
 def test_rows_without_fields_are_refused() -> None:
     with pytest.raises(TypeError, match="'TEA' has no named fields"):
         columns(["TEA"])
