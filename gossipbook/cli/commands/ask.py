@@ -10,7 +10,8 @@ from gossipbook.cli.prompt.arguments import join_arguments
 from gossipbook.cli.prompt.control_socket import exchange
 
 
-@click.command(context_settings={"ignore_unknown_options": True})
+# With the option -h, click would answer a reference such as -Zh3k with the help, and exit with 0.
+@click.command(context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]})
 @click.argument("store", type=click.Path())
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")

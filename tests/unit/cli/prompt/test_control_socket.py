@@ -65,6 +65,14 @@ async def test_ask_runs_command_on_running_peer(store: Path) -> None:
 
 
 @real_time
+async def test_reference_that_begins_with_a_dash_is_no_option_of_ask(store: Path) -> None:
+    async with serving(store) as peer:
+        await call(store, "buy", "1", "50", "ref", "-Zh3k", "in", "BTC-USD")
+        await call(store, "--", "buy", "1", "50", "ref", "--json", "in", "BTC-USD")
+        assert [order.ref for order in peer.orders()] == ["-Zh3k", "--json"]
+
+
+@real_time
 async def test_failing_command_exits_with_1_and_remedy(store: Path) -> None:
     async with serving(store) as peer:
         for line, words in {
