@@ -3,6 +3,7 @@
 import pkgutil
 import sys
 from importlib import import_module
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -23,6 +24,22 @@ def test_every_subcommand_has_help(command):
 @pytest.mark.parametrize("arguments", [["replay"], ["nonsense"], ["simulate", "--peers", "2"]])
 def test_invalid_arguments_exit_with_2(arguments):
     assert CliRunner().invoke(gossipbook, arguments).exit_code == 2
+
+
+@pytest.mark.parametrize(
+    ("typed", "last"),
+    [("peer ann --family *", "*"), ("ask me.db buy 1 5 ref ~", "~"), ("replay *", "a.tape")],
+)
+def test_on_windows_only_names_of_files_are_expanded(typed, last, tmp_path, monkeypatch):
+    (tmp_path / "a.tape").touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["gossipbook", *typed.split()])
+    monkeypatch.setattr(click.core, "os", windows := Mock(environ={}))
+    windows.name = "nt"
+    monkeypatch.setattr(gossipbook, "make_context", parse := Mock(side_effect=SystemExit))
+    with pytest.raises(SystemExit):
+        gossipbook.main(prog_name="gossipbook")
+    assert parse.call_args.args[1][-1] == last
 
 
 def test_version_option_prints_package_version():
