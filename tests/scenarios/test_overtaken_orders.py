@@ -11,6 +11,7 @@ from support.levels import starting_at_level_1
 import gossipbook as gb
 from gossipbook.cli.replay.tape import replay_tape
 from gossipbook.genesis import ms_at
+from gossipbook.ledger.query import Query, Reading
 from gossipbook.storage.tape import write_tape
 
 pytestmark = pytest.mark.long
@@ -144,3 +145,27 @@ def test_rule_holds_across_the_absence_of_the_host():
         "expired",
         [],
     )
+
+
+def test_ledger_of_a_slot_has_a_trade_that_was_signed_and_sealed_before_it_opened():
+    family = gb.Market("CPU/*", every=60 * SECOND)
+    cluster = network(gb.Market("ALE"), family)
+    cluster.partition({HOST})
+    cluster.sleep(HOST)
+    slot = family.slot(at(cluster.now), 1)
+    until_checkpoint = [gb.MarketOrder("ALE", "buy", quantity=1)] * 64
+    cluster.submit(BUYER, [order("buy", market=slot), *until_checkpoint])
+    cluster.run_for(60)
+    cluster.wake(HOST)
+    cluster.run_for(12)
+    cluster.submit(HOST, order("sell", market=slot))  # moves the order time into the slot's hours
+    cluster.run_for(3)
+    cluster.heal()
+    cluster.run_until_converged()
+    deliver(cluster)
+    host = cluster.peers[HOST]
+    (trade,) = host.trades(slot, final=True)
+    checkpointed_ms = host.replica.checkpoints[-1].state(host.genesis).time_ms
+    assert max(ms_at(trade.time), checkpointed_ms) < host.genesis.market(slot).opens_ms
+    ledger = host.replica.queries.ledger(slot)
+    assert [Reading(ledger, Query()).advance()] == [*ledger.roots]

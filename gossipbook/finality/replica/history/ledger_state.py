@@ -8,6 +8,7 @@ from gossipbook.ledger.query import Snapshot
 from gossipbook.ledger.tree import LedgerBlock, Origin, Reference, Segment, append
 from gossipbook.replica.checkpoint import Checkpoint
 from gossipbook.replica.extension import MarketLedger
+from gossipbook.replica.order_times import OrderTimes
 
 
 class LedgerState:
@@ -34,15 +35,20 @@ class LedgerState:
         return Snapshot(market.symbol, self.origin, *ledger, history.segments(), anchors)
 
     def appended(
-        self, segments: Sequence[Sequence[Segment]], *, sealed_ms: int
+        self, segments: Sequence[Sequence[Segment]], order_times: OrderTimes, *, sealed_ms: int
     ) -> tuple[tuple[MarketLedger, ...], list[LedgerBlock]]:
-        """Append each market's encoded trades to its ledger; return the new ledgers and blocks."""
+        """Append each market's encoded trades to its ledger; return the new ledgers and blocks.
+
+        A slot's reads skip the blocks that are dated before it opens. So a block's date must reach
+        to the time at which its late orders were matched, which can be later than the seal's.
+        """
         ledgers = list(self._ledgers)
         blocks = []
         for index, later in enumerate(segments):
             if not later:
                 continue
-            roots, new_blocks = append(ledgers[index].roots, later, sealed_ms=sealed_ms)
+            latest_ms = order_times.not_before_ms(index, sealed_ms)
+            roots, new_blocks = append(ledgers[index].roots, later, sealed_ms=latest_ms)
             ledgers[index] = ledgers[index]._replace(roots=roots)
             blocks += new_blocks
         return tuple(ledgers), blocks
