@@ -153,6 +153,16 @@ async def test_bill_of_a_slot_whose_blocks_are_gone_raises():
             await host.bill(slots[0])
 
 
+async def test_newest_fills_of_all_markets_need_no_pruned_fill_of_a_quiet_one():
+    async with gb.open_peers(network_of(ITEMS), 1, witnesses=1) as (host,):
+        await host.place([sell("TEA"), buy("TEA")])
+        await prune(host)
+        await host.place([sell("ITEM/a"), buy("ITEM/a")])
+        assert [fill.order_id.market for fill in host.fills(last=2)] == ["ITEM/a"] * 2
+        with pytest.raises(gb.HistoryForgotten, match="history of TEA"):
+            host.fills(last=3)
+
+
 async def test_family_of_items_has_no_bill():
     async with gb.open_peers(network_of(ITEMS), 1, witnesses=1) as (host,):
         for bounds in ({}, {"end": 0}):
