@@ -259,6 +259,23 @@ async def test_long_log_is_read_once_and_after_the_open_orders_are_cancelled(mon
         assert sum(open_count for _, open_count in read) == 2
 
 
+@pytest.mark.parametrize("is_order_final", [False, True])
+def test_cancel_that_names_another_market_of_the_family_leaves_the_order(is_order_final):
+    genesis = gb.Genesis("items", [gb.Market("ITEM/*", family=True)])
+    cluster = gb.sim.Cluster(genesis, peers=3, witnesses=1)
+    cluster.run_for(1)
+    maker = cluster.peers[MAKER]
+    bid = cluster.submit(MAKER, gb.LimitOrder("ITEM/a", "buy", price=1, quantity=1)).order_id
+    if is_order_final:
+        cluster.run_for(1)
+    isolate_maker(cluster)
+    orders = OrdersThatMayRest(maker.replica, maker.peer_id)
+    for named, left in ("ITEM/b", [bid]), ("ITEM/a", []):
+        cluster.submit(MAKER, gb.CancelOrder(bid._replace(market=named)))
+        assert [order.order_id for order in maker.orders()] == left
+        assert orders.order_ids("ITEM/*", local_ms=maker.running.local_ms) == left
+
+
 def test_order_is_remembered_if_the_clock_steps_back_before_its_expiry():
     cluster = gb.sim.Cluster(GENESIS, peers=1)
     (ann,) = cluster.peers
