@@ -208,7 +208,7 @@ def test_run_waits_for_the_seal_that_closes_a_forked_log():
     cluster.crash(0)
     cluster.equivocate(3)
     cluster.run_for(5)
-    assert all(peer.replica.forked_authors() for peer in cluster.correct_peers)
+    assert all(peer.replica.forked for peer in cluster.correct_peers)
     assert work.unanswered()
     cluster.restart(0)
     cluster.run_for(30)

@@ -111,8 +111,8 @@ async def test_first_update_includes_a_late_order_that_is_swapped_in_meanwhile()
 async def test_subscription_starts_although_the_segments_are_replaced_in_every_round():
     build_events = PackedHistory.build_events
 
-    def build_and_lose(history, built):
-        yield from build_events(history, built)
+    def build_and_lose(history, built, suffix):
+        yield from build_events(history, built, suffix)
         history.reads.repair(CorruptHistory("planted"))
 
     async with open_named("ann") as ann:
