@@ -38,6 +38,8 @@ INDEX_BATCH_COMMANDS = 128
 """The number of final commands per batch in which a market updates its trade totals and its index
 of this peer's orders. A checkpoint processes any incomplete batch.
 """
+MAX_CACHED_SYMBOLS = 4_096
+"""The number of a family's markets whose final reads are cached."""
 
 
 class Retired(NamedTuple):
@@ -114,6 +116,11 @@ class _FinalReads:
     funds_of: dict[bytes, Callable[[PeerId], Funds]] = field(default_factory=dict)
     """Returns an author's available funds, with the expiries up to ``funds_ms``."""
     funds_ms: int = 0
+
+    @property
+    def is_full(self) -> bool:
+        """A quiet family never invalidates its reads, and has endless symbols to ask for."""
+        return max(len(self.books), len(self.funds_of)) >= MAX_CACHED_SYMBOLS
 
 
 class CheckpointedHistory(MarketHistory):
@@ -321,7 +328,7 @@ class CheckpointedHistory(MarketHistory):
 
     def _cached_final_reads(self) -> _FinalReads:
         cached, state = self._final_reads, (self.live.generation, self.live.final_position)
-        if cached is None or (cached.generation, cached.position) != state:
+        if cached is None or cached.is_full or (cached.generation, cached.position) != state:
             cached = self._final_reads = _FinalReads(*state)
         return cached
 

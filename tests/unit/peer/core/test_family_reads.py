@@ -12,6 +12,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook import market_data
 from gossipbook.book.reports import Reports
+from gossipbook.finality.replica import checkpointed_history
 from gossipbook.replica.packed.blocks import Block
 
 ITEMS = gb.Market("ITEM/*", family=True)
@@ -145,6 +146,16 @@ async def test_subscriber_of_one_symbol_gets_only_its_events(witnesses):
         assert [event for update in read for event in update.final] == events * witnesses
         assert sum(len(update.events) for update in iter(family.read_nowait, None)) == 14
         assert list(ann._driver.updates._by_market["ITEM/*"]) == ["ITEM/*"]
+
+
+async def test_final_reads_of_a_quiet_family_keep_bounded_memory():
+    async with gb.open_peers(GENESIS, 2, witnesses=1) as (ann, _):
+        await ann.place(sell("ITEM/sword", 9))
+        with patch.object(checkpointed_history, "MAX_CACHED_SYMBOLS", 4):
+            for number in range(10):
+                assert not ann.book(f"ITEM/{number}", final=True).asks
+                assert ann.book("ITEM/sword", final=True).asks == ((9, 1, 1),)
+        assert len(ann.replica.history("ITEM/*")._final_reads.books) <= 4
 
 
 async def test_subscription_of_one_symbol_resumes_at_the_cursor_of_its_family():
