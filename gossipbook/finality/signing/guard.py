@@ -56,6 +56,11 @@ AWAIT_A_PEER = (
     "use --alone (alone=True). Never do so after a lost store"
 )
 
+LAST_MEMBER = (
+    "The store shows no other member who could confirm it. If it is the latest copy, start once "
+    "with alone=True (--alone)"
+)
+
 OTHER_COPY = (
     "another copy of this store has made seals with this key, so this peer neither signs nor "
     "votes; keep one copy, and stop the other for good. If you keep this one, restart it"
@@ -208,7 +213,11 @@ class ForkGuard(SigningGuard):
                 "nobody, start once with --accept-loss (accept_loss=True). If no other peer is "
                 "left, run `gossipbook continue`"
             )
-        if remedy is None:
+        sealed = self._replica.sealed
+        has_history = sealed.number > self._replica.genesis.first_seal
+        if remedy is None and has_history and [*(sealed.members or ())] == [self._own_id]:
+            remedy = LAST_MEMBER
+        elif remedy is None:
             remedy = CHECK_ADDRESSES if answers else AWAIT_A_PEER
         return OwnHeadUnconfirmed(
             "nothing can be signed before another peer has confirmed how long this key's log is "
