@@ -50,11 +50,14 @@ def draw_command(random, seq, *, is_timed):
         "target_index": [0],
         "reduce_by": [0, 0, 1],
         "call_id": [0, 0, 0, 1],
+        "label": [b""],
     }
     kind = random.choice([*get_args(Instruction), Replacement, *[Placement] * 3])
     if random.random() < 0.03:
         kind = random.choice([kind, *kind.__subclasses__()])
     command = kind(*[random.choice(values[field]) for field in kind._fields])
+    if kind is Placement:
+        command = command._replace(label=random.choice([b"", b"", b" job-1", b" job-2"]))
     if kind is Placement and not command.price:
         command = command._replace(order_type=IOC)
     if kind is Placement and command.order_type not in RESTING_TYPES:
