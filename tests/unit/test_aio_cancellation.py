@@ -244,7 +244,7 @@ def test_cancelled_approval_can_be_repeated(run):
             if f"M{number}" not in await symbols():
                 await bench.finish(call())
             number += 1
-            assert await symbols() == ["TEA", "JAM", *[f"M{n}" for n in range(number)]]
+            assert await symbols() == ["TEA", "JAM", "ITEM/*", *[f"M{n}" for n in range(number)]]
 
 
 @pytest.mark.long
