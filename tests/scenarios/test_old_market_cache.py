@@ -23,7 +23,7 @@ from gossipbook.peer.cache_keeper import WRITE_GAP_S
 from gossipbook.peer.offline.backup import back_up
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.packed.packer import Packer
-from gossipbook.sim.corruption import _corrupt_book
+from gossipbook.sim.corruption import corrupt
 from gossipbook.storage.restoring import restored_for_peer
 from gossipbook.storage.sqlite import cache_file
 from gossipbook.storage.sqlite.reader import Reader
@@ -393,7 +393,7 @@ async def test_restart_heals_a_book_that_was_packed_after_its_corruption():
     async with ann() as peer:
         await peer.submit(limit("buy", 1, quantity=50))
         await trade(peer, 10)
-        assert _corrupt_book(peer.replica.market("TEA").engine, SeededRandom(1))
+        assert corrupt(peer.replica.market("TEA").engine, "book", SeededRandom(1))
         await trade(peer, 10)
     async with ann() as peer:
         assert [order.remaining for order in peer.orders()] == [50]
@@ -404,7 +404,7 @@ async def test_lone_peer_reports_and_repairs_corruption_before_it_is_cached():
     async with ann() as peer:
         await peer.submit(limit("buy", 1, quantity=50))
         await trade(peer, 10)
-        _corrupt_book(peer.replica.market("TEA").engine, SeededRandom(1))
+        corrupt(peer.replica.market("TEA").engine, "book", SeededRandom(1))
         await trade(peer, 10)
         assert [order.remaining for order in peer.orders()] == [50]
         assert peer.statistics().divergences == {"healed": 1}
@@ -431,7 +431,7 @@ async def test_dispute_discards_the_cache_until_the_books_are_confirmed():
         bob.join("ann")
         await gb.wait_until_equal([peer, bob])
         assert CACHE.exists()
-        _corrupt_book(bob.replica.market("TEA").engine, SeededRandom(1))
+        corrupt(bob.replica.market("TEA").engine, "book", SeededRandom(1))
         await until(lambda: not CACHE.exists(), "the cache is discarded")
         assert peer.running.divergences.doubts_books(peer.running.links)
         await trio.sleep(2 * WRITE_GAP_S)

@@ -46,9 +46,8 @@ def check_transfer(cluster, begin, *, bytes_per_s):
     cluster.run_for(3)
 
     statistics = receiver.statistics().gossip
-    seal_bytes = sum(
-        len(seal.encode()) + len(pack_votes(votes)) for seal, votes in sender.replica.seals
-    )
+    seals = sender.replica.seals if sender.genesis.witnesses else ()
+    seal_bytes = sum(len(seal.encode()) + len(pack_votes(votes)) for seal, votes in seals)
     needed_bytes = statistics.novel_bytes + seal_bytes
     assert events_of(cluster, 1, gb.PeerDown) == earlier
     assert statistics.duplicate_entries == 0
