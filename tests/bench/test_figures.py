@@ -18,6 +18,7 @@ IN_REAL_TIME = {
     "Memory and start time",
     "A million orders",
     "Many handovers",
+    "Families",
 }
 NOT_COMPARED = {
     *IN_REAL_TIME,
