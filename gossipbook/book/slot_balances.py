@@ -160,8 +160,8 @@ class SlotBalances(Balances):
     def scrub(self, count: int) -> None:
         """Mark up to ``count`` accounts for rehashing, in round-robin order."""
         if not self._unscrubbed:
-            kept = self.kept_totals().items()
-            self._unscrubbed = [(slot, author) for slot, traded in kept for author in traded]
+            kept = self._slots[-self._kept_count :]
+            self._unscrubbed = [(slot, author) for slot in kept for author in self._traded[slot]]
         for slot, author in self._unscrubbed[-count:]:
             self._stale.setdefault(slot, set()).add(author)
         del self._unscrubbed[-count:]
