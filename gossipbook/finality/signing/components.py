@@ -63,6 +63,7 @@ class WitnessSigning(Signing):
             is_confirmed=findings.signs_at_once,
             is_log_corrupt=findings.is_log_damaged,
             is_excluded=queries.is_excluded,
+            lacks_votes=lambda: self.store_recovery.record.has_no_votes,
         )
         own = OwnLog(
             setup.keypair,

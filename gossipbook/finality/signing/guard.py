@@ -58,7 +58,7 @@ AWAIT_A_PEER = (
 
 LAST_MEMBER = (
     "The store shows no other member who could confirm it. If it is the latest copy, start once "
-    "with alone=True (--alone)"
+    "with {option}"
 )
 
 OTHER_COPY = (
@@ -92,10 +92,12 @@ class ForkGuard(SigningGuard):
         is_confirmed: bool,
         is_log_corrupt: bool,
         is_excluded: Callable[[], bool],
+        lacks_votes: Callable[[], bool],
     ) -> None:
         super().__init__(own_id, replica, is_confirmed=is_confirmed)
         self.is_log_corrupt = is_log_corrupt
         self._is_excluded = is_excluded
+        self._lacks_votes = lacks_votes
         self._fork_count = 0  # of the logs in which this process has signed
         self.has_copy_sealed = False
 
@@ -216,7 +218,7 @@ class ForkGuard(SigningGuard):
         sealed = self._replica.sealed
         has_history = sealed.number > self._replica.genesis.first_seal
         if remedy is None and has_history and [*(sealed.members or ())] == [self._own_id]:
-            remedy = LAST_MEMBER
+            remedy = self._last_members_remedy()
         elif remedy is None:
             remedy = CHECK_ADDRESSES if answers else AWAIT_A_PEER
         return OwnHeadUnconfirmed(
@@ -224,6 +226,14 @@ class ForkGuard(SigningGuard):
             "(signing one sequence number twice would fork it, and void orders): "
             f"{details}. {remedy}"
         )
+
+    def _last_members_remedy(self) -> str:
+        """Name the option that the next start accepts. A copy that has only watched its original
+        become the witness has no record of votes, and so counts as lost, which rules out ``alone``.
+        """
+        if self._lacks_votes():
+            return LAST_MEMBER.format(option="accept_loss=True (--accept-loss)")
+        return LAST_MEMBER.format(option="alone=True (--alone)")
 
     # ---------------------------------------------------------------- state changes
 

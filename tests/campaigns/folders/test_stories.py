@@ -75,6 +75,9 @@ REGRESSIONS = [
         "1 guests, seed 1001: by_path, crash ann, lose_folder bob, copy ann, old_store ann, "
         "start bob, chown ann"
     ),
+    # Nobody can confirm the copy's log. In the second story, it also lacks a record of its votes.
+    "1 guests, seed 0: copy bob, start_copy bob, replace",
+    "1 guests, seed 2: copy bob, start_copy bob, replace",
 ]
 """The newest come last, and CI plays only those."""
 

@@ -14,6 +14,7 @@ PATIENCE_S = 30.0
 """How long a user waits before taking a drastic remedy. That outlasts a recovery."""
 RESUME_S = 300.0
 NOT_A_MEMBER = re.compile("is not a member|as a non-member")
+IF_LATEST_COPY = re.compile(r"start once with (?P<option>alone|accept_loss)=True")
 WITNESS_REFUSED = "keeps refusing this sole witness"
 
 
@@ -170,8 +171,8 @@ class Users:
             await self._accept_loss(machine, "its last entries reached nobody")
         elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")
-        elif "start once with alone=True" in said and is_stuck and not others:
-            await self._start_latest_copy(machine)
+        elif (advice := IF_LATEST_COPY.search(said)) and is_stuck and not others:
+            await self._start_latest_copy(machine, advice["option"])
         elif "the only member left restarts" in now and is_stuck and not others:
             await self._restart(machine, "no other member is left")
         elif "continue the network without" in now and is_stuck and self._awaits_lost_seal(process):
@@ -243,9 +244,9 @@ class Users:
         market.judge.recorded[machine].clear()
         await market.open(machine, accept_loss=True)
 
-    async def _start_latest_copy(self, machine):
-        """Start alone, which the advice allows only for the latest copy, or else run that copy. If
-        that has lost its store, accept the loss.
+    async def _start_latest_copy(self, machine, option):
+        """Start with the option, which the advice allows only for the latest copy, or else run that
+        copy. If that has lost its store, accept the loss.
         """
         market = self._market
         key = market.key_of(machine.member)
@@ -258,6 +259,8 @@ class Users:
             await self._give_up(machine)
         elif any(copy.history() is None for copy in self._other_copies(machine)):
             await self._accept_loss(machine, "the copy that has run meanwhile is lost")
+        elif option == "accept_loss":
+            await self._accept_loss(machine, "it has no record of its votes")
         else:
             await market.close(machine)
             await market.open(machine, alone=True)
