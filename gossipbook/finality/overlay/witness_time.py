@@ -195,6 +195,12 @@ class WitnessClockSync(ClockSync):
 
     # ---------------------------------------------------------------- our estimate and our time
 
+    def _on_first_ping_round(self) -> None:
+        """Keep measuring after a start. The witnesses' offers take seconds to settle, and a seal
+        with a wrong time cannot be undone.
+        """
+        self._remeasure()
+
     def _use_pong(self, link: Link, *, is_one_of_many: bool) -> None:
         """The sole witness's pong never waits for a batch."""
         self._record_witness(link)

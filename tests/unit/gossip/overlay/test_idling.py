@@ -78,6 +78,14 @@ def test_idle_links_carry_few_frames_but_never_fall_silent(witnesses, hops):
     assert links_lost(cluster) == lost
 
 
+@pytest.mark.parametrize(("witnesses", "fewest", "most"), [(0, 0, 2), (1, 4, 7)])
+def test_only_witnesses_keep_measuring_clocks_after_a_start(witnesses, fewest, most):
+    """A link that is measured has a ping each 0.75 to 1.25 s, and any other about each 3 s."""
+    cluster = gb.sim.Cluster(GENESIS, peers=3, witnesses=witnesses, seed=1, link=LINK)
+    cluster.run_for(5)
+    assert fewest <= count(messages_in(cluster, 5), "Pong", 1, 2) <= most
+
+
 def test_resting_link_is_neither_stale_nor_congested():
     cluster = idle_star()
     link, peer = link_of(cluster, 0, 1), cluster.peers[0].running
