@@ -50,7 +50,7 @@ def test_orders_are_drawn_for_items_and_for_slots_on_both_sides_of_a_gate(symbol
 def test_slot_of_an_intent_follows_the_clock_and_prints_as_source():
     steps = (
         Submit(0, (InSlot(1, order("CPU/*", "sell", 'a "quote"')),)),
-        RunFor(10_000),
+        RunFor(11_000),  # past the gate, also by a clock that is corrected by milliseconds
         Submit(1, (InSlot(-1, order("CPU/*", "buy")), InSlot(0, order("CPU/*", "buy", "bid")))),
     )
     pasted = {}
