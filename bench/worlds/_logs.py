@@ -1,7 +1,9 @@
 """Synthetic order flow of a busy market, and signed logs that contain it."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from functools import cache, partial
+from pathlib import Path
 from typing import Any, Literal
 
 import gossipbook as gb
@@ -10,6 +12,8 @@ from gossipbook.book.payload import Instruction, encode_payload, to_instructions
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import NO_ENTRY, Entry, sign_entry
 from gossipbook.randomness import SeededRandom
+from gossipbook.replica.stored import Write
+from gossipbook.storage.sqlite.database import LogFile
 
 SYMBOL = "BTC-USD"
 MARKET = gb.Market(SYMBOL, "0.01", "0.0001")
@@ -111,3 +115,13 @@ def sample_log(count: int, batch: int, seed: int, *, gap_ms: int = 1) -> Iterato
         if len(logs[author].basket) == batch:
             yield logs[author].write(EPOCH_MS + number * gap_ms)
     yield from (log.write(EPOCH_MS + count * gap_ms) for log in logs.values() if log.basket)
+
+
+def write_store(
+    path: Path, genesis: gb.Genesis, entries: Iterable[Entry], owner: gb.Keypair = AUTHORS[0]
+) -> None:
+    """Create a file store with these entries, of which the last must be the latest."""
+    entries = [*entries]
+    with closing(LogFile(path, genesis, owner.peer_id)) as file:
+        file.load()
+        file.append(Write(entries, clock_high_water=entries[-1].hlc))

@@ -6,8 +6,7 @@ Each store is written directly, and opened in virtual time, so that no work leav
 import gc
 import logging
 import tempfile
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -19,11 +18,9 @@ from trio.testing import MockClock
 
 import gossipbook as gb
 from bench.worlds import Measures
-from bench.worlds._logs import AUTHORS, EPOCH_MS, GENESIS, SYMBOL, Log, sample_log
+from bench.worlds._logs import AUTHORS, EPOCH_MS, GENESIS, SYMBOL, Log, sample_log, write_store
 from gossipbook.book.payload import Placement
 from gossipbook.log.entry import Entry
-from gossipbook.replica.stored import Write
-from gossipbook.storage.sqlite.database import LogFile
 
 SETTINGS: dict[str, Any] = {
     "orders": 10_000,
@@ -46,8 +43,10 @@ def run(settings: dict[str, Any], seed: int) -> Measures:
     try:
         with tempfile.TemporaryDirectory() as name:
             folder = Path(name)
-            _write(folder / "batches.db", GENESIS, sample_log(count, BATCH, seed, gap_ms=GAP_MS))
-            _write(folder / "markets.db", many, _scattered(many, count, Random(seed)))
+            write_store(
+                folder / "batches.db", GENESIS, sample_log(count, BATCH, seed, gap_ms=GAP_MS)
+            )
+            write_store(folder / "markets.db", many, _scattered(many, count, Random(seed)))
             return trio.run(
                 _measure, folder, many, settings, seed, clock=MockClock(autojump_threshold=0)
             )
@@ -81,8 +80,8 @@ async def _visit_s(folder: Path, count: int, tries: int, seed: int) -> float:
         log.write(EPOCH_MS + number * GAP_MS, [Placement(0, number % 2, 50, 1, 0)])
         for number in range(count)
     ]
-    _write(folder / "job.db", GENESIS, earlier)
-    _write(folder / "host.db", GENESIS, earlier, host)
+    write_store(folder / "job.db", GENESIS, earlier)
+    write_store(folder / "host.db", GENESIS, earlier, host)
     del earlier
     network, times_s = gb.MemoryNetwork(link=LINK, seed=seed), []
 
@@ -111,15 +110,6 @@ def _scattered(genesis: gb.Genesis, count: int, random: Random) -> Iterator[Entr
     for number in range(count):
         order = Placement(random.randrange(len(genesis.markets)), random.randrange(2), 50, 1, 0)
         yield random.choice(logs).write(EPOCH_MS + number * GAP_MS, [order])
-
-
-def _write(
-    path: Path, genesis: gb.Genesis, entries: Iterable[Entry], owner: gb.Keypair = OWNER
-) -> None:
-    entries = [*entries]
-    with closing(LogFile(path, genesis, owner.peer_id)) as file:
-        file.load()
-        file.append(Write(entries, clock_high_water=entries[-1].hlc))
 
 
 def _clock() -> float:
