@@ -3,9 +3,11 @@
 from datetime import timedelta
 from decimal import Decimal
 from random import Random
+from unittest.mock import patch
 
 import pytest
 import trio
+from reference import authors
 from support.geneses import with_witness_terms
 from support.repetition import repeated
 from support.virtual_time import virtual_time
@@ -15,12 +17,15 @@ from gossipbook.book.commands import SIDES, key_of
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_book import OrderBook
 from gossipbook.genesis import time_at
+from gossipbook.log.author_log import AuthorLog
 from gossipbook.replica.own_orders import OrdersThatMayRest
+from gossipbook.storage.restoring import new_replica
 
 GENESIS = with_witness_terms(
     gb.Genesis("exposure", [gb.Market("TEA"), gb.Market("JAM")]), checkpoint_every=24
 )
 WITNESS, MAKER, TAKER = range(3)
+NOW_MS = authors.START_MS + 1_000
 
 
 def tea(side, quantity, price=10, **options):
@@ -257,6 +262,43 @@ async def test_long_log_is_read_once_and_after_the_open_orders_are_cancelled(mon
         assert cancelled_in(ann) == [bid, *filled]
         assert [key for key, _ in read] == [key_of(row.command_id) for row in ann.commands("TEA")]
         assert sum(open_count for _, open_count in read) == 2
+
+
+def with_logs(count):
+    """Return a replica, the authors of a key's logs with one bid each, and a reader of them."""
+    replica, first = new_replica(authors.GENESIS), authors.TestAuthor(1)
+    logs = [*map(first.further, range(count))]
+    for step, log in enumerate(logs):
+        replica.add([log.write(hlc=authors.at(step))], local_ms=NOW_MS)
+    return replica, logs, OrdersThatMayRest(replica, first.author)
+
+
+def resting_numbers(replica, orders):
+    replica.apply_pending(now_us=0, local_ms=NOW_MS, at_once=True)
+    symbol = authors.GENESIS.markets[0].symbol
+    return {order.seq for order in orders.order_ids(symbol, local_ms=NOW_MS)}
+
+
+def test_reads_visit_only_the_logs_that_are_unread_or_have_changed():
+    replica, logs, orders = with_logs(50)
+    with patch.object(AuthorLog, "contents", autospec=True, side_effect=AuthorLog.contents) as read:
+        assert [orders.read_log(10) for _ in range(5)] == [False] * 4 + [True]
+        assert read.call_count == 50 + 4  # each pause is at a log of which nothing is read yet
+        replica.add([logs[7].write(hlc=authors.at(99))], local_ms=NOW_MS)
+        assert orders.read_log(10) and read.call_count == 55
+    expected = {log.number(0) for log in logs} | {logs[7].number(1)}
+    assert resting_numbers(replica, orders) == expected
+
+
+def test_fork_in_an_old_log_voids_its_orders_and_hides_no_change_of_another():
+    replica, logs, orders = with_logs(4)
+    orders.read_log()
+    grown, restored = logs[0].write(hlc=authors.at(10)), logs[1].write(hlc=authors.at(11))
+    replica.add([grown, restored, logs[1].branch(1).write(hlc=authors.at(12))], local_ms=NOW_MS)
+    expected = {log.number(0) for log in logs} | {logs[0].number(1)}
+    assert resting_numbers(replica, orders) == expected
+    replica.add([logs[2].branch(0).write(hlc=authors.at(13))], local_ms=NOW_MS)
+    assert resting_numbers(replica, orders) == expected - {logs[2].number(0)}
 
 
 @pytest.mark.parametrize("is_order_final", [False, True])
