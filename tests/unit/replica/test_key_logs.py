@@ -122,6 +122,32 @@ def test_network_with_witnesses_refuses_a_further_log():
     assert not replica.logs
 
 
+def test_logs_that_follow_each_other_need_no_search_until_an_earlier_one_grows():
+    replica, first = new_replica(GENESIS), TestAuthor(1)
+    authors = [first, *map(first.further, range(3))]
+    for step, author in enumerate(authors):
+        add(replica, author.write(hlc=at(10 * step)))
+        add(replica, author.write(hlc=at(10 * step + 1)))
+    assert not replica.key_logs.unsearched
+    add(replica, authors[1].write(hlc=at(25)))
+    assert replica.key_logs.take_overlaps() == [(first.author, at(20))]
+
+
+def test_latest_logs_follow_growth_and_forks():
+    replica, first = new_replica(GENESIS), TestAuthor(1)
+    second, third = first.further(1), first.further(2)
+
+    def latest():
+        return [log.author for log in replica.key_logs.latest(first.author, 2)]
+
+    add(replica, first.write(hlc=at(1)), second.write(hlc=at(2)), third.write(hlc=at(3)))
+    assert latest() == [third.author, second.author]
+    add(replica, first.write(hlc=at(4)))
+    assert latest() == [first.author, third.author]
+    add(replica, first.branch(1).write(hlc=at(5)), third.branch(0).write(hlc=at(6)))
+    assert latest() == [second.author, first.author]
+
+
 @given(st.lists(st.integers(0, 3), max_size=12), st.data())
 def test_overlap_is_reported_if_and_only_if_the_logs_interleave(writers, data):
     """``writers`` has the log of each entry, in the order of their times."""
