@@ -101,7 +101,12 @@ class Page(NamedTuple):
 
 def _encode_items(fields: list[Any]) -> bytes:
     """Encode an array without its head, so that it can be extended."""
-    return cbor2.dumps(fields)[len(cbor2.dumps(len(fields))) :]
+    return cbor2.dumps(fields)[_head_bytes(len(fields)) :]
+
+
+@lru_cache(PAGE_ENTRIES)
+def _head_bytes(item_count: int) -> int:
+    return len(cbor2.dumps(item_count))
 
 
 def add_to_pages(pages: list[Page], entries: Sequence[Entry]) -> None:
@@ -125,8 +130,12 @@ def add_to_pages(pages: list[Page], entries: Sequence[Entry]) -> None:
 class PackedPrefix:
     """The first entries of a log, which are packed as they are read from a store."""
 
+    __slots__ = ("_hlc", "_unpacked", "bytes_until", "head_id", "pages")
+
     def __init__(self) -> None:
         self.pages: list[Page] = []
+        self.head_id = NO_ENTRY
+        """The id of the last entry. Whoever calls ``take_page`` sets it."""
         self.bytes_until = array("Q", [0])
         """The total size before each entry, and after the last."""
         self._unpacked: list[Entry] = []
@@ -134,11 +143,12 @@ class PackedPrefix:
 
     def take_page(self, page: Page, fields: list[Any]) -> bool:
         """Take the log's next page with these fields as its body, if they have its checksum."""
-        page = page._replace(body=_encode_items(fields))
-        if not page.is_intact or len(fields) != _FIELDS * (page.end - page.first):
+        first, end, prev, first_hlc, last_hlc, _, checksum = page
+        body = _encode_items(fields)
+        if page._checksum_of(body) != checksum or len(fields) != _FIELDS * (end - first):
             return False
-        self.pages.append(page)
-        self._hlc = page.last_hlc
+        self.pages.append(Page(first, end, prev, first_hlc, last_hlc, body, checksum))
+        self._hlc = last_hlc
         sizes = map(add, map(len, fields[2::_FIELDS]), map(len, fields[3::_FIELDS]))
         sizes = map(ENTRY_OVERHEAD_BYTES.__add__, sizes)
         self.bytes_until.extend(accumulate(sizes, initial=self.bytes_until.pop()))
@@ -151,7 +161,7 @@ class PackedPrefix:
         hlc = max(entry.hlc, self._hlc + 1)
         if entry.seq != len(self.bytes_until) - 1 or hlc >= below_hlc:
             return False
-        self._hlc = hlc
+        self._hlc, self.head_id = hlc, entry.id
         entry.merge_key = hlc, *numbered(entry.author, entry.seq)
         self._unpacked.append(entry)
         self.bytes_until.append(self.bytes_until[-1] + entry.size_bytes)

@@ -12,6 +12,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.author_log import AuthorLog
 from gossipbook.log.clock import hlc_at
 from gossipbook.log.entry import Entry
+from gossipbook.log.frontier import Head
 from gossipbook.log.ids import LogId
 from gossipbook.log.merge import merge_key
 from gossipbook.log.pages import PackedPrefix
@@ -30,6 +31,8 @@ from gossipbook.replica.stored import NEVER, PagedState, StoredState
 
 class PackedReplica(Replica):
     """A replica whose packer sees every change before and after the live markets apply it."""
+
+    cuts: SecondCuts
 
     def __init__(
         self,
@@ -118,16 +121,21 @@ class PackedReplica(Replica):
         """Give a new replica the first entries of some logs, and deliver those in each range, which
         must be due. The markets have the earlier ones from a summary, and any later ones are void.
         """
+        undelivered = {}
         for author, (prefix, seqs) in prefixes.items():
             log = self._log(author)
             log.resume(prefix)
+            self.entry_count += log.length
+            self.frontier.set(Head(author, log.length, prefix.head_id))
             self.delivery.set_applied_length(author, seqs.stop)
-            self._update_head(author, log.length)
             self.key_logs.on_change(log)
-            for last in log.contents(seqs.stop - 1, seqs.stop):
-                self.cuts.on_log_change(log, [last], has_forked=False)
-                self.clock.observe(last.effective_hlc)
-        self.packer.resume({self.logs[author]: seqs for author, (_, seqs) in prefixes.items()})
+            if seqs.stop:
+                hlc = log.last_hlc if seqs.stop == log.length else log.begin_at(seqs.stop).hlc
+                self.cuts.on_log_resumed(author, hlc)
+                self.clock.observe(hlc)
+            if seqs:
+                undelivered[log] = seqs
+        self.packer.resume(undelivered)
 
     # ---------------------------------------------------------------- input
 

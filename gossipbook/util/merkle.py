@@ -19,7 +19,7 @@ Hashes are computed on demand, along the changed paths only. A hash depends on n
 and those below it, so trees that share a node share its hash, too.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias, final
 
 from blake3 import blake3
@@ -87,6 +87,19 @@ class MerkleTree:
                 self._replace_leaf(path, _Leaf(key, digest))
             return
         self._insert_leaf(path, node, _Leaf(key, digest))
+
+    @staticmethod
+    def of(key_size_bytes: int, digests: Mapping[bytes, bytes]) -> MerkleTree:
+        """Return a tree with these keys and digests. That is quicker than to `set` each."""
+        tree = MerkleTree(key_size_bytes)
+        leaves = []
+        for key in sorted(digests):
+            if len(key) != key_size_bytes or len(digests[key]) != DIGEST_SIZE_BYTES:
+                raise tree._size_error(key, digests[key])
+            leaves.append(_Leaf(key, digests[key]))
+        if leaves:
+            tree._root = _node_over(leaves, tree._owner)
+        return tree
 
     def delete(self, key: bytes) -> None:
         """Remove the key, if it is there."""
@@ -321,6 +334,20 @@ def _first_different_nibble(key: bytes, other: bytes) -> int:
     """Return the index of the first nibble in which two keys of one size differ."""
     unequal_bits = int.from_bytes(key, "big") ^ int.from_bytes(other, "big")
     return (8 * len(key) - unequal_bits.bit_length()) >> 2
+
+
+def _node_over(leaves: list[_Leaf], owner: object) -> _Node:
+    """Return the node that has these leaves, which must be sorted, below it."""
+    if len(leaves) == 1:
+        return leaves[0]
+    key = leaves[0].key
+    depth = _first_different_nibble(key, leaves[-1].key)
+    slots: dict[int, list[_Leaf]] = {}
+    for leaf in leaves:
+        slots.setdefault(_nibble(leaf.key, depth), []).append(leaf)
+    bitmap = sum([1 << nibble for nibble in slots])
+    children = [_node_over(below, owner) for below in slots.values()]
+    return _Branch(key, depth, bitmap, children, len(leaves), owner)
 
 
 def _hash(node: _Node) -> bytes:

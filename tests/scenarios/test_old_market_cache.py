@@ -290,6 +290,25 @@ async def test_damaged_old_row_is_found_despite_the_cache(damage, caplog):
     assert "entry 4" in caplog.text
 
 
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "UPDATE entries SET seq = 99 WHERE seq = (SELECT max(seq) FROM entries)",
+        "UPDATE entries SET author = 99 WHERE seq = (SELECT max(seq) FROM entries)",
+        "UPDATE authors SET length = x'00'",
+        "UPDATE authors SET checksum = zeroblob(16)",
+    ],
+)
+@virtual_time
+async def test_damage_that_keeps_the_order_of_the_rows_is_found_despite_the_cache(damage, caplog):
+    await grow_old()
+    with closing(sqlite3.connect(STORE)) as connection, connection:
+        connection.execute(damage)
+    async with ann() as peer:
+        assert cached_count(peer) == 0
+    assert "the corrupt file was kept" in caplog.text
+
+
 @pytest.mark.parametrize("kind", ["file", "empty", "folder", "link"])
 @virtual_time
 async def test_users_own_file_of_that_name_is_left_alone(kind, caplog):

@@ -177,7 +177,7 @@ def link_status(
 
 def author_count(replica: Replica) -> int:
     """Return the number of keys that have an entry or a fork proof, in any of their logs."""
-    return len({key_of_log(head.author) for head in replica.frontier.heads()})
+    return len({key_of_log(head.author) for head in replica.frontier})
 
 
 def entries_ahead_and_behind(link: Link, replica: Replica) -> tuple[int, int]:

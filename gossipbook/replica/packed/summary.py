@@ -4,7 +4,7 @@ It has the segments and the live commands, but no entries: for each page, only w
 build it from the store's rows, and its checksum. Matching is deterministic, so a summary stays true
 for ever. It is a sequence of records in the canonical encoding, each of which takes a short step::
 
-    [PAGES, author, head id, [[end, prev, first hlc, last hlc, checksum], ...]]
+    [PAGES, packed rows of: author, head id, end, prev, first hlc, last hlc, checksum]
     [CALLS, the fields of ``PackedCalls``]
     [SEGMENT, market, the fields of ``Segment``]
     [SNAPSHOT, market, the book after its segments]
@@ -15,7 +15,8 @@ This is no stored format: only the release that has written a summary reads it.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import batched, chain, islice
+from struct import Struct
 from typing import NamedTuple
 
 from gossipbook.errors import EncodingError
@@ -30,12 +31,17 @@ from gossipbook.replica.packed.calls import PackedCalls
 from gossipbook.replica.packed.rows import logs_in, pack_rows, rows_of
 from gossipbook.replica.packed.segment import Segment
 from gossipbook.replica.packed.segments import Segments
-from gossipbook.util.encoding import Encodable, decode, encode
+from gossipbook.util.encoding import decode, encode
 
 _PAGES, _CALLS, _SEGMENT, _SNAPSHOT, _ROWS = range(5)
 
 RECORD_ITEMS = 256
 """The most pages or live entries in one record."""
+
+_PAGE = Struct(">39p32sQ32sQQI")
+"""A row of ``PAGES``. A market may have a page in each of many thousand logs, and one struct is
+read far more quickly than seven items.
+"""
 
 
 class LogSummary(NamedTuple):
@@ -77,30 +83,29 @@ def summarize(
     """Return the records for markets that have applied each log up to this head. They are encoded
     one by one as they are read, and later changes do not affect them.
     """
-    parts: list[Iterator[bytes]] = []
+    logs: list[Iterator[bytes]] = []
     own_recent: list[Entry] = []
     for log, head in heads.items():
         recent = log.between(log.packed_length, head.length)
-        parts.append(_log_records(log.author, [*log.pages], recent, head.head_id))
+        logs.append(_page_rows(head, [*log.pages], recent))
         if key_of_log(log.author) == owner:
             own_recent += recent
-    parts.append(_call_records(own_calls.copy(), own_recent))
+    parts = [_page_records(logs), _call_records(own_calls.copy(), own_recent)]
     for live, segments in markets.items():
         if segments.all or live.order:
             parts.append(_market_records(live, [*segments.all], segments.snapshot, [*live.order]))
     return (record for part in parts for record in part)
 
 
-def _log_records(
-    author: LogId, pages: list[Page], recent: Sequence[Entry], head_id: EntryId
-) -> Iterator[bytes]:
+def _page_rows(head: Head, pages: list[Page], recent: Sequence[Entry]) -> Iterator[bytes]:
     add_to_pages(pages, recent)
-    for at in range(0, len(pages), RECORD_ITEMS):
-        table: list[Encodable] = [
-            [page.end, page.prev, page.first_hlc, page.last_hlc, page.checksum]
-            for page in pages[at : at + RECORD_ITEMS]
-        ]
-        yield encode([_PAGES, author, head_id, table])
+    for _, end, prev, first_hlc, last_hlc, _, checksum in pages:
+        yield _PAGE.pack(head.author, head.head_id, end, prev, first_hlc, last_hlc, checksum)
+
+
+def _page_records(logs: Iterable[Iterator[bytes]]) -> Iterator[bytes]:
+    for rows in batched(chain.from_iterable(logs), RECORD_ITEMS, strict=False):
+        yield encode([_PAGES, b"".join(rows)])
 
 
 def _call_records(calls: PackedCalls, recent: Sequence[Entry]) -> Iterator[bytes]:
@@ -127,11 +132,8 @@ def read_summary(records: Iterable[bytes]) -> Summary:
     keys: dict[bytes, LogId] = {}  # so that all segments share one object for each author
     for record in records:
         match decode(record, max_size=len(record)):
-            case [int(kind), bytes(author), bytes(head_id), list(table)] if kind == _PAGES:
-                (key,) = _keys_in([author], keys)
-                log = summary.logs.setdefault(key, LogSummary(EntryId(head_id), []))
-                for page in table:
-                    log.pages.append(_decode_page(page, first=log.length))
+            case [int(kind), bytes(rows)] if kind == _PAGES:
+                _read_pages(rows, summary.logs, keys)
             case [int(kind), *fields] if kind == _CALLS:
                 summary.own_calls = PackedCalls.of_fields(fields)
             case [int(kind), int(index), list(fields)] if kind == _SEGMENT:
@@ -146,17 +148,23 @@ def read_summary(records: Iterable[bytes]) -> Summary:
     return summary
 
 
-def _decode_page(fields: object, *, first: int) -> Page:
-    match fields:
-        case [int(end), bytes(prev), int(first_hlc), int(last_hlc), int(checksum)] if (
-            end > first and len(prev) == 32
-        ):
-            return Page(first, end, EntryId(prev), first_hlc, last_hlc, b"", checksum)
-    raise EncodingError("a page must be [end, prev, first hlc, last hlc, checksum]")
+def _read_pages(rows: bytes, logs: dict[LogId, LogSummary], keys: dict[bytes, LogId]) -> None:
+    """Add the pages of a record to their logs. The store checks that it has logs with these ids."""
+    if len(rows) % _PAGE.size:
+        raise EncodingError(f"a page of a summary must have {_PAGE.size} bytes")
+    for author, head_id, end, prev, first_hlc, last_hlc, checksum in _PAGE.iter_unpack(rows):
+        if (log := logs.get(author)) is None:
+            log = logs[author] = LogSummary(head_id, [])
+            keys[author] = author
+        if end <= (first := log.length):
+            raise EncodingError("a page of a summary is empty")
+        log.pages.append(Page(first, end, prev, first_hlc, last_hlc, b"", checksum))
 
 
 def _keys_in(items: Sequence[object], known: dict[bytes, LogId]) -> list[LogId]:
-    keys = [item for item in items if isinstance(item, bytes) and is_log_id(item)]
-    if len(keys) < len(items):
-        raise EncodingError("an author must be the id of a log")
-    return [known.setdefault(key, FurtherLogId(key)) for key in keys]
+    keys = []
+    for item in items:
+        if not (isinstance(item, bytes) and (item in known or is_log_id(item))):
+            raise EncodingError("an author must be the id of a log")
+        keys.append(known.setdefault(item, FurtherLogId(item)))
+    return keys

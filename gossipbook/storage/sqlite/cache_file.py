@@ -27,7 +27,6 @@ from blake3 import blake3
 
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
-from gossipbook.log.ids import located, numbered
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.storage.sqlite.cached_rows import Cached
 from gossipbook.storage.sqlite.schema import AuthorRow
@@ -42,7 +41,7 @@ SPARE_BYTES = 64 * 1_048_576
 
 _HASH_BYTES = 32
 _SIZE_BYTES = 8
-_LOG = Struct(">32sQI")  # key, numbered length, CRC
+_LOG = Struct(">39pQI")  # id, length, CRC
 
 
 class CacheFile:
@@ -114,7 +113,7 @@ class CacheFile:
 
 
 def encode_logs(logs: Iterable[AuthorRow]) -> bytes:
-    return b"".join([_LOG.pack(*numbered(row.author, row.length), row.rows_crc) for row in logs])
+    return b"".join([_LOG.pack(row.author, row.length, row.rows_crc) for row in logs])
 
 
 def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
@@ -146,10 +145,7 @@ def read_cache(file: BinaryIO, stamp: bytes) -> Cached:
     logs = next(each, b"")
     if len(logs) % _LOG.size:
         raise EncodingError("the logs of the cache are malformed")
-    stored = {}
-    for key, number, crc in _LOG.iter_unpack(logs):
-        author, length = located(key, number)
-        stored[author] = length, crc
+    stored = {author: (length, crc) for author, length, crc in _LOG.iter_unpack(logs)}
     summary = read_summary(each)
     if head != MARK + hasher.digest():
         raise EncodingError("the cache is damaged, or of another release, network or peer")

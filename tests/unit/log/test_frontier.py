@@ -114,6 +114,17 @@ def test_frontier_root_depends_on_the_heads_only(changes: list[tuple[PeerId, int
     assert frontier.root() == naive_frontier_root(heads)
 
 
+def test_root_of_many_new_heads_matches_reference_also_after_a_change() -> None:
+    heads = [head(PeerId(blake3(number.to_bytes(2)).digest()), 1) for number in range(300)]
+    frontier = Frontier()
+    for leaf in heads:
+        frontier.set(leaf)
+    assert frontier.root() == naive_frontier_root(heads)
+    heads[0] = head(heads[0].author, 2)
+    frontier.set(heads[0])
+    assert frontier.root() == naive_frontier_root(heads)
+
+
 def test_empty_log_without_a_fork_is_omitted_from_the_frontier() -> None:
     frontier = Frontier()
     frontier.set(head(AUTHORS[0], 2))

@@ -180,6 +180,16 @@ def test_subtree_equals_tree_of_keys_with_prefix(items, prefix) -> None:
     assert list(tree.subtree_items(prefix)) == sorted(part.items())
 
 
+@pytest.mark.long
+@example_counts(in_ci=50, in_soaks=200)
+@given(contents, crowded_keys, digests)
+def test_tree_that_is_built_at_once_matches_reference_and_can_be_edited(items, key, digest) -> None:
+    tree = MerkleTree.of(3, items)
+    assert_same(tree, items)
+    tree.set(key, digest)
+    assert_same(tree, items | {key: digest})
+
+
 def test_invalid_prefix_gives_empty_subtree() -> None:
     tree = tree_of(random_items(100, seed=4), 32)
     for prefix in (b"\x10", b"\xff", bytes(65), b"\x00" * 200):
