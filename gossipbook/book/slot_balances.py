@@ -7,7 +7,6 @@ since a rollback may make them the newest again.
 """
 
 from bisect import bisect_left, insort
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, final, override
 
@@ -51,11 +50,12 @@ class SlotBalances(Balances):
         self._slots = sorted(slots)  # which is the order of time
         self.initial_count = sum(map(len, slots.values()))
         """The number of accounts in the initial state."""
-        self._reserves = Counter[tuple[bytes, PeerId, int]]()  # by slot, author and side
+        self._reserves: dict[tuple[bytes, PeerId, int], int] = {}  # by slot, author and side
         for side in (BUY, SELL):
             for order in book.orders(side):
                 self._reserve(order.key, side, order.price, order.remaining)
-        self._trees: dict[bytes, MerkleTree] = {}
+        self._trees: dict[bytes, _SlotTree] = {}
+        self._root: bytes | None = None  # until an account is marked as stale
         self._stale = {slot: set(traded) for slot, traded in slots.items()}
         self._unscrubbed: list[tuple[bytes, PeerId]] = []  # the rest of this pass
 
@@ -78,7 +78,8 @@ class SlotBalances(Balances):
         released = [order for order in expired if self._slot_of(order.key) == slot]
         bought, sold, spent, received = self.totals_in(slot, author)
         gain = received - spent if side == BUY else bought - sold
-        return super().available(author, side, released) + gain - self._reserves[slot, author, side]
+        reserve = self._reserves.get((slot, author, side), 0)
+        return super().available(author, side, released) + gain - reserve
 
     @override
     def snapshot(
@@ -124,9 +125,8 @@ class SlotBalances(Balances):
 
     def _reserve(self, key: Key, side: int, price: int, lots: int) -> None:
         account = self._slot_of(key), key[0], side
-        self._reserves[account] += cost(side, price, lots)
-        if not self._reserves[account]:
-            del self._reserves[account]
+        if reserve := self._reserves.pop(account, 0) + cost(side, price, lots):
+            self._reserves[account] = reserve
 
     def _fill(self, key: Key, side: int, *, limit: int, price: int, lots: int) -> None:
         self._reserve(key, side, limit, -lots)
@@ -137,7 +137,7 @@ class SlotBalances(Balances):
         traded = self._traded[slot]
         more = (lots, 0, price * lots, 0) if side == BUY else (0, lots, 0, price * lots)
         traded[author] = add_totals(traded.get(author, NOTHING), more)
-        self._stale.setdefault(slot, set()).add(author)
+        self._mark_stale(slot, author)
         if traded[author] == NOTHING:  # its last trade is rolled back
             del traded[author]
         if not traded:
@@ -145,25 +145,34 @@ class SlotBalances(Balances):
 
     # -- the Merkle root ----------------------------------------------------------------------
 
+    def _mark_stale(self, slot: bytes, author: PeerId) -> None:
+        self._stale.setdefault(slot, set()).add(author)
+        self._root = None
+
     def root(self) -> bytes:
         """Hash the accounts that have changed, and return the root of the kept slots."""
-        kept = self._slots[-self._kept_count :]
-        for slot in self._stale.keys() & kept:
-            tree = self._trees.setdefault(slot, MerkleTree(32))
-            for author in self._stale.pop(slot):
-                if (totals := self.totals_in(slot, author)) == NOTHING:
-                    tree.delete(author)
-                else:
-                    tree.set(author, account_digest(totals, ()))
-        return hash_bytes(SLOTS_TAG, *[slot + self._trees[slot].root() for slot in kept])
+        if self._root is None:
+            kept = self._slots[-self._kept_count :]
+            for slot in self._stale.keys() & kept:
+                if slot not in self._trees:
+                    self._trees[slot] = _SlotTree()
+                for author in self._stale.pop(slot):
+                    self._trees[slot].set(author, self.totals_in(slot, author))
+            roots = [slot + self._trees[slot].accounts.root() for slot in kept]
+            self._root = hash_bytes(SLOTS_TAG, *roots)
+        return self._root
 
     def scrub(self, count: int) -> None:
-        """Mark up to ``count`` accounts for rehashing, in round-robin order."""
+        """Check up to ``count`` accounts in round-robin order, and mark those for rehashing that
+        are no longer what was hashed.
+        """
         if not self._unscrubbed:
             kept = self._slots[-self._kept_count :]
             self._unscrubbed = [(slot, author) for slot in kept for author in self._traded[slot]]
         for slot, author in self._unscrubbed[-count:]:
-            self._stale.setdefault(slot, set()).add(author)
+            tree = self._trees.get(slot)
+            if tree is None or not tree.has_hashed(author, self.totals_in(slot, author)):
+                self._mark_stale(slot, author)
         del self._unscrubbed[-count:]
 
     def pass_trees_to(self, successor: SlotBalances) -> None:
@@ -172,3 +181,28 @@ class SlotBalances(Balances):
         successor._trees = {slot: self._trees[slot] for slot in slots if slot in self._trees}
         successor._stale = {slot: self._stale[slot] for slot in slots if slot in self._stale}
         successor._unscrubbed = self._unscrubbed
+
+
+@final
+class _SlotTree:
+    """The Merkle tree of one slot's accounts, and a checksum of each account as it was hashed.
+
+    Comparing a checksum is far cheaper than rehashing. A copy of the totals would not do:
+    it would share their integers, and so their corruption.
+    """
+
+    __slots__ = ("_checksums", "accounts")
+
+    def __init__(self) -> None:
+        self.accounts = MerkleTree(32)
+        self._checksums: dict[PeerId, int] = {}
+
+    def set(self, author: PeerId, totals: AuthorTotals) -> None:
+        self._checksums[author] = hash(totals)
+        if totals == NOTHING:
+            self.accounts.delete(author)
+        else:
+            self.accounts.set(author, account_digest(totals, ()))
+
+    def has_hashed(self, author: PeerId, totals: AuthorTotals) -> bool:
+        return self._checksums.get(author) == hash(totals)

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from support.family_streams import START_MS, FixedMarkets, apply_with_rollbacks, labelled_stream
 
+from gossipbook.book import slot_balances
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.order_types import GTC, IOC
 from gossipbook.book.payload import BUY, SELL, Placement, Replacement
@@ -48,6 +49,33 @@ def trade_in(engine, number, time_ms):
 def outcome_of(engine, command, time_ms):
     engine.apply((ANN, engine.totals.commands, 0), command, time_ms)
     return getattr(engine.events(engine.position - 1)[0], "reason", None)
+
+
+def with_four_kept_slots():
+    engine = MatchingEngine(CPU)
+    for number in range(4):
+        trade_in(engine, number, close_ms(number) - 1)
+    return engine
+
+
+def test_scrub_of_intact_slots_hashes_nothing(monkeypatch):
+    engine = with_four_kept_slots()
+    root = engine.digest().root
+    monkeypatch.delattr(slot_balances, "account_digest")
+    monkeypatch.delattr(slot_balances, "hash_bytes")
+    for _ in range(3):
+        engine.scrub(1)
+        assert engine.digest().root == root
+
+
+@pytest.mark.parametrize("number", range(4))
+def test_one_pass_of_scrubs_exposes_a_corrupt_account_in_any_slot(number):
+    engine = with_four_kept_slots()
+    root = engine.digest().root
+    engine._slots._traded[slot(number)][BOB] = (2, 0, 3, 0)
+    for _ in range(2):  # each covers four of the eight accounts
+        engine.scrub(1)
+    assert engine.digest().root != root
 
 
 @pytest.mark.parametrize("seed", range(3))
