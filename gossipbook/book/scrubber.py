@@ -38,7 +38,7 @@ class Scrubber:
         self, book: OrderBook, states: Mapping[Key, RestingOrder | int]
     ) -> Level | list[RestingOrder]:
         """Return the next part of the book: a short price level, or orders of a long one."""
-        order = self._resume(book, states)
+        order = None if self._next is None else self._resume(self._next, book, states)
         if order is None:
             level = self._next_level(book)
             if level is None or level.tail is None:
@@ -54,11 +54,11 @@ class Scrubber:
         return orders
 
     def _resume(
-        self, book: OrderBook, states: Mapping[Key, RestingOrder | int]
+        self, order: RestingOrder, book: OrderBook, states: Mapping[Key, RestingOrder | int]
     ) -> RestingOrder | None:
-        """Return the first order of the current level that is still to be visited, if any."""
-        order, self._next = self._next, None
-        if order is None or states.get(order.key) is order:
+        """Return ``order``, or if it has left, the next one of the current level, if any."""
+        self._next = None
+        if states.get(order.key) is order:
             return order
         level = book.halves[self._side].levels.get(self._rank)
         if level is None:
