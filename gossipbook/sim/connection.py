@@ -33,5 +33,5 @@ class Connection:
 
     def other_end(self, peer: int) -> tuple[End, LinkModel]:
         """Return the end opposite to ``peer``, and the link model for sending to it."""
-        here = 0 if self.ends[0].peer == peer else 1
-        return self.ends[1 - here], self.models[here]
+        first, second = self.ends
+        return (second, self.models[0]) if first.peer == peer else (first, self.models[1])

@@ -4,9 +4,10 @@ Members may do both, and other keys neither. Where seals can change the members,
 a part of these rights for a while (``finality/overlay/access.py``).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.overlay.link import Link
 from gossipbook.identity import PeerId
 
 
@@ -28,6 +29,13 @@ class Access(Component):
         """Return whether a peer may read our state, and whether its reports count."""
         members = self._replica.sealed.members
         return members is None or peer_id in members
+
+    def readers(self, links: Iterable[Link]) -> list[Link]:
+        """Return those of the links whose peers ``may_read``."""
+        members = self._replica.sealed.members
+        if members is None:
+            return list(links)
+        return [link for link in links if link.peer_id in members or self.may_read(link.peer_id)]
 
     def may_fetch(self, peer_id: PeerId) -> bool:
         """Return whether a peer may fetch entries from us."""

@@ -28,6 +28,7 @@ All peers are equal, unless the ``Policy`` prefers some.
 """
 
 from collections.abc import Callable, Collection
+from operator import attrgetter
 from typing import NamedTuple
 
 from gossipbook.gossip.framework.apply_scheduler import ApplyScheduler
@@ -205,7 +206,7 @@ class Peering(Component):
         """Return the links to the keys that we know to be members. Any other link may deliver
         signed data, but its reports confirm nothing.
         """
-        return [link for link in self.links.values() if self._access.may_read(link.peer_id)]
+        return self._access.readers(self.links.values())
 
     def dialled_links(self) -> list[Link]:
         return [link for link in self.links.values() if link.dialled and link.has_pinged]
@@ -385,6 +386,9 @@ class Peering(Component):
 
     def _mark_excess_links(self) -> None:
         """Mark the newest inbound links beyond ``link_limit``, whose peers should move."""
+        is_within_limit = len(self.links) <= self._config.link_limit
+        if is_within_limit and not any(map(attrgetter("is_excess"), self.links.values())):
+            return
         fellows = self.policy.fellows
         links = [link for link in self.links.values() if link.peer_id not in fellows]
         excess_count = len(links) - self._config.link_limit
