@@ -209,43 +209,37 @@ def decode_calls(data: bytes, market_count: int) -> tuple[tuple[Instruction, ...
     form = _PAYLOAD.fullmatch(data)
     if form is None:
         raise EncodingError(f"malformed payload: expected 1 to {MAX_COMMANDS} valid commands")
-    # Decode as an indefinite-length array, and compare the declared length afterwards.
-    items: list[Any] = cbor2.loads(b"\x9f" + data[form.end(1) :] + b"\xff")
     array_head = form[1]  # a count below 24 is part of its first byte
-    count = int.from_bytes(array_head[1:], "big") or array_head[0] - 0x80
+    count = int.from_bytes(array_head[1:]) or array_head[0] - 0x80
+    # Decode as an indefinite-length array, and compare the declared length afterwards.
+    items: list[Any] = cbor2.loads(b"\x9f" + data[len(array_head) :] + b"\xff")
     if count != len(items):
         raise EncodingError(f"payload declares {count} items, but has {len(items)}")
-    client_ids: list[int] = []
-    if int in map(type, items):
-        items, client_ids = _without_ids(items)
-    commands = tuple(
-        [
-            # A limit order without an expiry; this is 0.2 us faster than the constructor.
-            _new_tuple(Placement, (*item[1:], 0, 0, b""))
-            if len(item) == 6
-            else _KINDS[item[0]](*item[1:])
-            for item in items
-        ]
-    )
-    for command in commands:
-        if command.market >= market_count:
-            raise EncodingError(f"unknown market {command.market}; there are only {market_count}")
-    return commands, tuple(client_ids)
+    commands: list[Instruction] = []
+    for item in items:
+        if type(item) is int:
+            continue  # a client id
+        if item[1] >= market_count:
+            raise EncodingError(f"unknown market {item[1]}; there are only {market_count}")
+        if len(item) == 6:  # a limit order without an expiry; this is faster than the constructor
+            commands.append(_new_tuple(Placement, (*item[1:], 0, 0, b"")))
+        else:
+            commands.append(_KINDS[item[0]](*item[1:]))
+    return tuple(commands), _client_ids_in(items) if len(commands) < count else ()
 
 
-def _without_ids(items: list[Any]) -> tuple[list[Any], list[int]]:
-    """Split a payload's items into two lists: the commands, and each command's client id."""
-    commands, client_ids = [], []
+def _client_ids_in(items: list[Any]) -> tuple[int, ...]:
+    """Return the client id of each command among a payload's items."""
+    client_ids = []
     latest = 0
     for item in items:
         if type(item) is not int:
-            commands.append(item)
             client_ids.append(latest)
         elif item == latest:
             raise EncodingError("payload has a redundant client id")
         else:
             latest = item
-    return commands, client_ids
+    return tuple(client_ids)
 
 
 def to_instructions(

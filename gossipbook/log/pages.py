@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import accumulate
+from itertools import accumulate, batched, count, takewhile
 from operator import add, attrgetter
 from typing import Any, NamedTuple, overload
 from zlib import crc32
@@ -20,10 +20,11 @@ import cbor2
 from gossipbook.log.entry import (
     ENTRY_OVERHEAD_BYTES,
     NO_ENTRY,
+    RUN_FIELDS,
     Entry,
     EntryId,
-    pack_dependencies,
-    restore_entries,
+    Run,
+    restore_run,
 )
 from gossipbook.log.ids import LogId, numbered
 
@@ -33,8 +34,6 @@ PAGE_BYTES = 16_384
 
 DECODED_PAGES = 16
 """The number of pages whose entries a process keeps, so that serving a log decodes each once."""
-
-_FIELDS = 5
 
 
 class Page(NamedTuple):
@@ -49,9 +48,9 @@ class Page(NamedTuple):
     checksum: int
 
     @staticmethod
-    def before(entry: Entry) -> Page:
-        """Return an empty page that this entry is to begin."""
-        page = Page(entry.seq, entry.seq, entry.prev, entry.effective_hlc, 0, b"", 0)
+    def before(seq: int, prev: EntryId, hlc: int) -> Page:
+        """Return an empty page that the entry with these fields is to begin."""
+        page = Page(seq, seq, prev, hlc, 0, b"", 0)
         return page._replace(checksum=page._checksum_of(b""))
 
     def _checksum_of(self, body: bytes) -> int:
@@ -70,16 +69,12 @@ class Page(NamedTuple):
         """The time to decode this page, as a number of small entries."""
         return self.end - self.first + len(self.body) // 1_024
 
-    def with_entries(self, entries: Sequence[Entry]) -> Page:
-        """Return this page with the entries that follow it."""
-        fields: list[Any] = []
-        for entry in entries:
-            dependencies = pack_dependencies(entry.names) if entry.names else b""
-            fields += entry.hlc, entry.kind, dependencies, entry.payload, entry.signature
+    def extended(self, fields: Sequence[Any], *, last_hlc: int) -> Page:
+        """Return this page with the entries that follow it, given their fields."""
         items = _encode_items(fields)
         return self._replace(
-            end=self.end + len(entries),
-            last_hlc=entries[-1].effective_hlc,
+            end=self.end + len(fields) // RUN_FIELDS,
+            last_hlc=last_hlc,
             body=self.body + items,
             checksum=crc32(items, self.checksum),
         )
@@ -91,15 +86,8 @@ class Page(NamedTuple):
         items: list[Any] = cbor2.loads(b"\x9f" + self.body + b"\xff")
         return items
 
-    def fields(self) -> Iterator[tuple[int, int, list[Any]]]:
-        """Yield the seq, effective timestamp and five fields of each entry."""
-        fields, hlc = self.items(), self.first_hlc - 1
-        for seq, at in enumerate(range(0, len(fields), _FIELDS), self.first):
-            hlc = max(fields[at], hlc + 1)
-            yield seq, hlc, fields[at : at + _FIELDS]
 
-
-def _encode_items(fields: list[Any]) -> bytes:
+def _encode_items(fields: Sequence[Any]) -> bytes:
     """Encode an array without its head, so that it can be extended."""
     return cbor2.dumps(fields)[_head_bytes(len(fields)) :]
 
@@ -109,28 +97,45 @@ def _head_bytes(item_count: int) -> int:
     return len(cbor2.dumps(item_count))
 
 
+def _effective_hlcs(fields: Sequence[Any], *, after: int) -> list[int]:
+    """Return the effective timestamps of the entries with these fields, given the previous one."""
+    hlcs, latest = [], after
+    for hlc in fields[::RUN_FIELDS]:
+        latest = hlc if hlc > latest else latest + 1
+        hlcs.append(latest)
+    return hlcs
+
+
+def _sizes_in(fields: Sequence[Any]) -> Iterator[int]:
+    """Yield the ``size_bytes`` of the entries with these fields."""
+    sizes = map(add, map(len, fields[2::RUN_FIELDS]), map(len, fields[3::RUN_FIELDS]))
+    return map(ENTRY_OVERHEAD_BYTES.__add__, sizes)
+
+
 def add_to_pages(pages: list[Page], entries: Sequence[Entry]) -> None:
     """Pack connected entries that follow these pages. A short last page is extended."""
-    done = 0
-    while done < len(entries):
+    if entries:
+        _add_run(pages, Run.of(entries), [entry.effective_hlc for entry in entries])
+
+
+def _add_run(pages: list[Page], run: Run, hlcs: Sequence[int]) -> None:
+    """Pack the first entries of a run: as many as there are effective timestamps."""
+    done, bytes_until = 0, [*accumulate(_sizes_in(run.fields), initial=0)]
+    while done < len(hlcs):
         if not pages or pages[-1].is_full:
-            pages.append(Page.before(entries[done]))
+            pages.append(Page.before(run.first + done, run.chain[done], hlcs[done]))
         page = pages[-1]
-        end = min(len(entries), done + PAGE_ENTRIES - (page.end - page.first))
-        size_bytes = len(page.body)
-        for at in range(done, end):
-            size_bytes += entries[at].size_bytes
-            if size_bytes >= PAGE_BYTES:
-                end = at + 1
-                break
-        pages[-1] = page.with_entries(entries[done:end])
+        end = min(len(hlcs), done + PAGE_ENTRIES - (page.end - page.first))
+        end = bisect_left(bytes_until, bytes_until[done] + PAGE_BYTES - len(page.body), done, end)
+        fields = run.fields[RUN_FIELDS * done : RUN_FIELDS * end]
+        pages[-1] = page.extended(fields, last_hlc=hlcs[end - 1])
         done = end
 
 
 class PackedPrefix:
     """The first entries of a log, which are packed as they are read from a store."""
 
-    __slots__ = ("_hlc", "_unpacked", "bytes_until", "head_id", "pages")
+    __slots__ = ("bytes_until", "head_id", "pages")
 
     def __init__(self) -> None:
         self.pages: list[Page] = []
@@ -138,41 +143,33 @@ class PackedPrefix:
         """The id of the last entry. Whoever calls ``take_page`` sets it."""
         self.bytes_until = array("Q", [0])
         """The total size before each entry, and after the last."""
-        self._unpacked: list[Entry] = []
-        self._hlc = -1
 
     def take_page(self, page: Page, fields: list[Any]) -> bool:
         """Take the log's next page with these fields as its body, if they have its checksum."""
         first, end, prev, first_hlc, last_hlc, _, checksum = page
         body = _encode_items(fields)
-        if page._checksum_of(body) != checksum or len(fields) != _FIELDS * (end - first):
+        if page._checksum_of(body) != checksum or len(fields) != RUN_FIELDS * (end - first):
             return False
         self.pages.append(Page(first, end, prev, first_hlc, last_hlc, body, checksum))
-        self._hlc = last_hlc
-        sizes = map(add, map(len, fields[2::_FIELDS]), map(len, fields[3::_FIELDS]))
-        sizes = map(ENTRY_OVERHEAD_BYTES.__add__, sizes)
-        self.bytes_until.extend(accumulate(sizes, initial=self.bytes_until.pop()))
+        self._add_sizes(fields)
         return True
 
-    def take(self, entry: Entry, *, below_hlc: int) -> bool:
-        """Take the log's next entry if it has taken all earlier ones, and that entry is dated below
-        this timestamp.
+    def take(self, run: Run, *, from_hlc: int, below_hlc: int) -> int:
+        """Take the leading entries of a run that are dated between these timestamps, unless an
+        earlier entry was left out. Return their number.
         """
-        hlc = max(entry.hlc, self._hlc + 1)
-        if entry.seq != len(self.bytes_until) - 1 or hlc >= below_hlc:
-            return False
-        self._hlc, self.head_id = hlc, entry.id
-        entry.merge_key = hlc, *numbered(entry.author, entry.seq)
-        self._unpacked.append(entry)
-        self.bytes_until.append(self.bytes_until[-1] + entry.size_bytes)
-        if len(self._unpacked) >= PAGE_ENTRIES:
-            self.flush()
-        return True
+        if run.first != len(self.bytes_until) - 1:
+            return 0
+        hlcs = _effective_hlcs(run.fields, after=self.pages[-1].last_hlc if self.pages else -1)
+        signed_hlcs = run.fields[: RUN_FIELDS * bisect_left(hlcs, below_hlc) : RUN_FIELDS]
+        taken = len([*takewhile(from_hlc.__le__, signed_hlcs)])
+        _add_run(self.pages, run, hlcs[:taken])
+        self._add_sizes(run.fields[: RUN_FIELDS * taken])
+        self.head_id = run.chain[taken]
+        return taken
 
-    def flush(self) -> None:
-        """Pack the entries that do not fill a page."""
-        add_to_pages(self.pages, self._unpacked)
-        self._unpacked = []
+    def _add_sizes(self, fields: Sequence[Any]) -> None:
+        self.bytes_until.extend(accumulate(_sizes_in(fields), initial=self.bytes_until.pop()))
 
 
 class PagedEntries(Sequence[Entry]):
@@ -255,8 +252,12 @@ class PagedEntries(Sequence[Entry]):
     def contents(self, first: int, end: int) -> list[Entry]:
         """Like ``self[first:end]``, but faster: the packed entries lack ids and dependencies."""
         found = []
+        key, first_number = numbered(self._author, 0)
         for page in self.pages_between(first, end):
-            for seq, effective_hlc, (hlc, kind, _, payload, signature) in page.fields():
+            fields = page.items()
+            hlcs = _effective_hlcs(fields, after=page.first_hlc - 1)
+            rows = zip(count(page.first), hlcs, batched(fields, RUN_FIELDS, strict=True))
+            for seq, effective_hlc, (hlc, kind, _, payload, signature) in rows:
                 if first <= seq < end:
                     entry = Entry(
                         author=self._author,
@@ -269,7 +270,7 @@ class PagedEntries(Sequence[Entry]):
                         signature=signature,
                         entry_id=NO_ENTRY,
                     )
-                    entry.merge_key = effective_hlc, *numbered(self._author, seq)
+                    entry.merge_key = effective_hlc, key, first_number + seq
                     found.append(entry)
         return found + self._recent_between(first, end)
 
@@ -285,9 +286,9 @@ class PagedEntries(Sequence[Entry]):
 
 @lru_cache(DECODED_PAGES)
 def _entries_of(page: Page, author: LogId, network_id: bytes) -> list[Entry]:
-    entries = restore_entries(network_id, author, page.first, page.prev, page.items())
-    hlc = page.first_hlc - 1
-    for entry in entries:
-        hlc = max(entry.hlc, hlc + 1)
-        entry.merge_key = hlc, *numbered(author, entry.seq)
+    run = restore_run(network_id, author, page.first, page.prev, page.items())
+    entries, hlcs = run.entries(), _effective_hlcs(run.fields, after=page.first_hlc - 1)
+    key, first_number = numbered(author, 0)
+    for entry, hlc in zip(entries, hlcs, strict=True):
+        entry.merge_key = hlc, key, first_number + entry.seq
     return entries

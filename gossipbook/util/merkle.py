@@ -19,7 +19,7 @@ Hashes are computed on demand, along the changed paths only. A hash depends on n
 and those below it, so trees that share a node share its hash, too.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, TypeAlias, final
 
 from blake3 import blake3
@@ -41,6 +41,21 @@ def hash_bytes(tag: bytes, *parts: bytes) -> bytes:
     tag has at most 255 bytes.
     """
     return blake3(b"".join((_SINGLE_BYTES[len(tag)], tag, *parts))).digest()
+
+
+def hasher_for(tag: bytes, first_part: bytes = b"") -> Callable[[bytes], bytes]:
+    """Return a function that gives `hash_bytes(tag, first_part, data)` for any data.
+
+    It reuses one BLAKE3 state, whose creation takes longer than hashing a short input. So it is
+    twice as fast in a loop, but must not be shared between threads.
+    """
+    state, start = blake3(), _SINGLE_BYTES[len(tag)] + tag + first_part
+
+    def hash_of(data: bytes) -> bytes:
+        state.reset()
+        return state.update(start + data).digest()
+
+    return hash_of
 
 
 class MerkleTree:

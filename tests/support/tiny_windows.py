@@ -62,7 +62,7 @@ VARIABLE = "TINY_WINDOWS"
 _COUNTED = {
     "packings": (PackedHistory, "pack"),
     "swaps": (Replay, "swap"),
-    "packed pages": (pages.Page, "with_entries"),
+    "packed pages": (pages.Page, "extended"),
     "logs resumed from pages": (Packer, "resume"),
     "cache writes": (CacheFile, "write"),
     "cached starts": (Packer, "restore"),

@@ -4,6 +4,7 @@ Late entries are packed at once, so that a download never piles up decoded ones.
 here follow all its applied ones, so the books have a prefix of each log.
 """
 
+from collections.abc import Iterator
 from heapq import heappop, heappush, heapreplace
 from typing import NamedTuple
 
@@ -11,7 +12,7 @@ from gossipbook.identity import PeerId
 from gossipbook.log.entry import MergeKey
 from gossipbook.log.ids import LogId, located
 from gossipbook.log.merge import log_of
-from gossipbook.replica.packed.rows import Row, key_of, pack_rows, split, unpack_rows
+from gossipbook.replica.packed.rows import Row, after, before, key_of, pack_run, split, unpack_run
 
 
 class _Chunk(NamedTuple):
@@ -22,7 +23,7 @@ class _Chunk(NamedTuple):
     data: bytes
 
     def rows(self) -> list[Row]:
-        return unpack_rows(self.data, [log_of(self.first)])
+        return unpack_run(self.data, author=self.first[1])
 
 
 class Backlog:
@@ -47,8 +48,7 @@ class Backlog:
     def add(self, rows: list[Row]) -> None:
         """Add the next rows of one log."""
         for piece in split(rows, self.chunk_size):
-            first = key_of(piece[0])
-            self.add_chunk(_Chunk(first, len(piece), pack_rows(piece, {log_of(first): 0})))
+            self.add_chunk(_Chunk(key_of(piece[0]), len(piece), pack_run(piece)))
 
     def add_chunk(self, chunk: _Chunk) -> None:
         _, key, number = chunk.first
@@ -85,8 +85,8 @@ class BacklogReader:
         """The number of rows that were admitted, and are not taken yet."""
         self._seen_count = 0
         self._missed = backlog.emptied()
-        # The key of each chunk's next entry, and the chunk, or its remaining rows in reverse.
-        self._heap: list[tuple[MergeKey, _Chunk | list[Row]]] = []
+        # Each chunk's next row, and its later ones. Until it is unpacked, a stand-in and the chunk.
+        self._heap: list[tuple[Row, Iterator[Row] | _Chunk]] = []
 
     def admit(self, cursor: MergeKey) -> None:
         """Look at the new rows. The replay has passed the entries up to ``cursor``."""
@@ -95,25 +95,28 @@ class BacklogReader:
             if chunk.first <= cursor or self._room <= 0 or follows_missed:
                 self._missed.add_chunk(chunk)
             else:
-                heappush(self._heap, (chunk.first, chunk))
+                heappush(self._heap, (before(chunk.first), chunk))
                 self.remaining_count += chunk.row_count
                 self._room -= chunk.row_count
         self._seen_count = len(self._backlog.chunks)
 
     def take(self, until: MergeKey, limit: int) -> tuple[list[Row], bool]:
         """Return about ``limit`` further rows up to this key, and whether those are all."""
-        heap, rows = self._heap, list[Row]()
-        while heap and heap[0][0] <= until and len(rows) < limit:
-            (hlc, _, _), chunk = heap[0]
-            rest = chunk.rows()[::-1] if isinstance(chunk, _Chunk) else chunk
-            while rest and rest[-1][0] == hlc:  # which grows with each entry of a log
-                rows.append(rest.pop())
-            if rest:
-                heapreplace(heap, (key_of(rest[-1]), rest))
+        heap, rows, end = self._heap, list[Row](), after(until)
+        while heap and heap[0][0] < end:
+            row, rest = heap[0]
+            if len(rows) >= limit and (not rows or key_of(row) != key_of(rows[-1])):
+                break
+            if isinstance(rest, _Chunk):
+                rest = iter(rest.rows())
+                row = next(rest)
+            rows.append(row)
+            if following := next(rest, None):
+                heapreplace(heap, (following, rest))
             else:
                 heappop(heap)
         self.remaining_count -= len(rows)
-        return rows, not (heap and heap[0][0] <= until)
+        return rows, not (heap and heap[0][0] < end)
 
     def rest(self) -> Backlog:
         """Return what came too late for this reader, which has taken all other rows."""

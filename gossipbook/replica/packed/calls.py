@@ -3,6 +3,7 @@
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
 from copy import deepcopy
+from operator import attrgetter
 from zlib import crc32
 
 from gossipbook.errors import EncodingError
@@ -23,7 +24,7 @@ class PackedCalls:
 
     def add(self, entries: Iterable[Entry]) -> None:
         """Index a log's next entries, which must be decoded."""
-        for entry in entries:
+        for entry in filter(attrgetter("client_ids"), entries):
             _, number = numbered(entry.author, entry.seq)
             for client_id in filter(None, dict.fromkeys(entry.client_ids)):
                 self.highest_id = max(self.highest_id, client_id)

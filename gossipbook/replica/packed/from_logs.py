@@ -23,6 +23,7 @@ def fill_backlogs(
     first = seqs.start
     while first < min(seqs.stop, log.length):
         entries = log.contents(first, min(seqs.stop, log.end_within(first, RUN_BYTES)))
+        packed_length = log.packed_length
         for entry in entries:
             hlc = entry.effective_hlc
             for index, commands in table.commands_in(entry):
@@ -30,7 +31,7 @@ def fill_backlogs(
                     rows[index] += [(hlc, key, command) for key, command in commands]
                     if len(rows[index]) >= backlogs[index].chunk_size:
                         backlogs[index].add(rows.pop(index))
-            if entry.seq < log.packed_length:
+            if entry.seq < packed_length:
                 entry.decoded = None  # objects that last for a whole step cause full collections
         first += len(entries)
         yield entries

@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate, chain, groupby, zip_longest
+from itertools import accumulate, chain, groupby, repeat, zip_longest
 from operator import add, getitem, itemgetter, sub
 from typing import Any, TypeAlias
 
@@ -21,7 +21,7 @@ from gossipbook.log.ids import (
     numbered,
 )
 from gossipbook.replica.listed_markets import Revision
-from gossipbook.replica.packed.compression import pack_columns, unpack_columns
+from gossipbook.replica.packed.compression import pack, pack_columns, unpack, unpack_columns
 
 Row: TypeAlias = tuple[int, Key, Instruction]
 """(effective hlc, key, command)"""
@@ -40,6 +40,12 @@ _SEQ_MASK = (1 << 32) - 1  # no memory holds a longer log
 def key_of(row: Row) -> MergeKey:
     hlc, (author, seq, _), _ = row
     return hlc, author, seq
+
+
+def before(key: MergeKey) -> Any:
+    """Return a row without a command that sorts just before those of the entry with this key."""
+    hlc, author, seq = key
+    return hlc, (author, seq, -1), None
 
 
 def after(key: MergeKey) -> Any:
@@ -101,6 +107,21 @@ def play(engine: MatchingEngine, rows: Iterable[Row]) -> None:
     apply = engine.apply
     for hlc, key, command in rows:
         apply(key, command, hlc >> 16, 0, hlc & 0xFFFF)  # ``Entry.time_ms`` and ``hlc_counter``
+
+
+def pack_run(rows: Sequence[Row]) -> bytes:
+    """Pack at least one row of one key, for a short wait. ``pack_rows`` is smaller, but slower."""
+    hlcs, keys, instructions = zip(*rows, strict=True)
+    _, numbers, indices = zip(*keys, strict=True)
+    return pack([hlcs, numbers, indices, [*map(tuple, instructions)]])
+
+
+def unpack_run(data: bytes, *, author: PeerId) -> list[Row]:
+    """Return the rows that were given to ``pack_run``. Raises CorruptHistory."""
+    hlcs, numbers, indices, values = unpack(data)
+    kinds: list[Any] = [_KINDS[len(fields) - 1] for fields in values]
+    instructions = map(tuple.__new__, kinds, values)
+    return [*zip(hlcs, zip(repeat(author), numbers, indices), instructions, strict=True)]
 
 
 def pack_rows(rows: Sequence[Row], numbers: Mapping[LogId, int]) -> bytes:
@@ -180,6 +201,10 @@ def key_with(code: int, authors: Sequence[LogId]) -> Key:
 def logs_in(keys: Sequence[Key]) -> list[LogId]:
     """Return a sorted table with the logs of these commands, and with their keys."""
     logs: set[LogId] = {*map(itemgetter(0), keys)}
-    entries = {(key, number) for key, number, _ in keys if number >= FIRST_FURTHER_NUMBER}
-    logs.update([located(key, number)[0] for key, number in entries])
+    starts = {
+        (key, number & ~MAX_FURTHER_LENGTH)
+        for key, number, _ in keys
+        if number >= FIRST_FURTHER_NUMBER
+    }
+    logs.update([located(key, number)[0] for key, number in starts])
     return sorted(logs)

@@ -32,7 +32,7 @@ from gossipbook.book.payload import (
 from gossipbook.book.streaming import StreamingMarket
 from gossipbook.finality.continuation.packed_end import EndingReplica
 from gossipbook.genesis import SELF_TRADE_POLICIES, time_at
-from gossipbook.log.entry import Entry
+from gossipbook.log.entry import Entry, Run
 from gossipbook.replica.packed.summary import read_summary
 from gossipbook.replica.packed_replica import PackedReplica
 from gossipbook.replica.replica import Replica
@@ -308,8 +308,8 @@ class Peer:
             summary=read_summary(self._cache),
         )
         for entry in sorted(self._store.entries, key=lambda entry: entry.author):
-            assert state.take(fresh(entry), self._genesis)
-        state.flush()
+            state.add_run(Run.of([entry]), self._genesis)
+        assert not state.entries
         cached_count = sum(market.segments[-1].end for market in _packed_in(state))
         replica = restored(self._genesis, state, local_ms=NOW_MS, owner=self._owner)
         assert replica.packer.cached_count >= cached_count, "the cache was refused"

@@ -8,7 +8,7 @@ from support.old_replicas import corrupt_page, counting_page_decodes
 
 from gossipbook.log import pages
 from gossipbook.log.author_log import AuthorLog
-from gossipbook.log.entry import encode_run
+from gossipbook.log.entry import Run, encode_run
 from gossipbook.log.pages import PackedPrefix
 
 TIMES_MS = 10, 20, 20, 5, 50, 60, 70, 1, 90, 100
@@ -143,11 +143,18 @@ def test_corrupt_page_is_refused_instead_of_looking_like_a_fork(log, author):
     assert log.proof is None
 
 
+def test_prefix_ends_before_an_entry_that_is_dated_before_the_start(author):
+    prefix = PackedPrefix()
+    assert prefix.take(Run.of(author.entries[:5]), from_hlc=at(6), below_hlc=at(70)) == 3
+    assert prefix.take(Run.of(author.entries[5:]), from_hlc=at(6), below_hlc=at(70)) == 0
+    assert [(page.first, page.end) for page in prefix.pages] == [(0, 3)]
+
+
 def test_prefix_takes_entries_until_the_first_recent_one(author):
     prefix, log = PackedPrefix(), log_of(author, 0)
-    taken = [prefix.take(fresh(entry), below_hlc=at(70)) for entry in author.entries]
-    assert taken == [True] * 6 + [False] * 4, "a backdated entry after it is recent too"
-    prefix.flush()
+    runs = [Run.of(author.entries[first : first + 4]) for first in (0, 4, 8)]
+    taken = [prefix.take(run, from_hlc=0, below_hlc=at(70)) for run in runs]
+    assert taken == [4, 2, 0], "a backdated entry after it is recent too"
     log.resume(prefix)
     assert ids(log.entries) == ids(author.entries[:6])
     assert log.size_from(2) == sum(entry.size_bytes for entry in author.entries[2:6])

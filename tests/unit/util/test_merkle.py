@@ -8,7 +8,7 @@ from reference.merkle import naive_root, naive_subtree
 from support.repetition import example_counts
 
 from gossipbook.errors import UsageError
-from gossipbook.util.merkle import EMPTY_ROOT, MerkleTree, hash_bytes
+from gossipbook.util.merkle import EMPTY_ROOT, MerkleTree, hash_bytes, hasher_for
 
 # Few distinct bytes, so that keys share prefixes, diverge at either nibble, and repeat.
 crowded_keys = st.lists(
@@ -53,6 +53,9 @@ def random_items(count: int, seed: int, key_size_bytes: int = 32) -> dict[bytes,
 
 def test_hash_is_blake3_of_length_prefixed_tag_and_data() -> None:
     assert hash_bytes(b"tag", b"one", b"", b"two") == blake3(b"\x03tagonetwo").digest()
+    hash_of = hasher_for(b"tag", b"one")
+    assert hash_of(b"two") == blake3(b"\x03tagonetwo").digest()
+    assert hash_of(b"") == blake3(b"\x03tagone").digest(), "nothing is left of the previous input"
     assert hash_bytes(b"") == blake3(b"\x00").digest()
     assert hash_bytes(b"t" * 255) == blake3(b"\xff" + b"t" * 255).digest()
     assert hash_bytes(b"ta", b"g") != hash_bytes(b"tag")

@@ -6,7 +6,14 @@ from support.flipped_bits import count_refused
 
 from gossipbook.book.payload import MAX_COMMANDS, Cancellation, Replacement
 from gossipbook.replica.market import CorruptHistory
-from gossipbook.replica.packed.rows import count_through, pack_rows, split, unpack_rows
+from gossipbook.replica.packed.rows import (
+    count_through,
+    pack_rows,
+    pack_run,
+    split,
+    unpack_rows,
+    unpack_run,
+)
 
 A, B = b"a" * 32, b"b" * 32
 ROWS = [
@@ -29,6 +36,13 @@ def test_rows_keep_their_values_and_kinds():
     unpacked = unpack_rows(pack_rows(ROWS, {A: 0, B: 1}), [A, B])
     assert unpacked == ROWS
     assert [type(row[2]) for row in unpacked] == [type(row[2]) for row in ROWS]
+
+
+def test_run_of_one_key_keeps_its_values_and_kinds():
+    rows = [(hlc, (A, seq, index), command) for hlc, (_, seq, index), command in ROWS]
+    unpacked = unpack_run(pack_run(rows), author=A)
+    assert unpacked == rows
+    assert [type(row[2]) for row in unpacked] == [type(row[2]) for row in rows]
 
 
 def test_flipped_bit_is_refused_or_changes_nothing():
