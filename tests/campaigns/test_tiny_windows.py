@@ -4,7 +4,7 @@ import pytest
 from campaigns.crash.faulty_io import unsupported_reason
 from campaigns.fuzz.scenarios import opening, step
 from campaigns.fuzz.script import ATTACKERS, Kind, play
-from campaigns.measures.campaign import WrongMeasure
+from campaigns.measures.campaign import Activity, WrongMeasure
 from campaigns.table import CAMPAIGNS
 from support.edits import Edit, plant
 from support.repetition import release_except
@@ -80,7 +80,11 @@ def test_wrong_time_of_a_longer_run_is_found_despite_a_shifted_replay(monkeypatc
         'since_s -= 0.1 if name == "roots" and curves["second"][-1] > 4 else 0\nreturn round(',
     )
     plant(late_if_long, monkeypatch)
-    with pytest.raises(WrongMeasure, match=r"equal_s is 0\.5"):
+    monkeypatch.setattr(  # so that the longer run has other replays, whatever the seed plays
+        "campaigns.measures.campaign._activity_of",
+        lambda scenario: Activity([], replays=[scenario.get("load.rest_s")]),
+    )
+    with pytest.raises(WrongMeasure, match=r"equal_s is [\d.]+, but [\d.]+ in its recount"):
         CAMPAIGNS["measures"].function("tiny")(714569672357)
 
 
