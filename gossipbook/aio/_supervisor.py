@@ -42,7 +42,7 @@ class _Supervisor[T]:
         self._block_ended = trio.Event()
         self._is_aborted = False  # by a cancelled opening, or an exception in the block
         self._scope = trio.CancelScope()  # for a cancelled opening
-        self._trio_token: trio.lowlevel.TrioToken | None = None
+        self.trio_token: trio.lowlevel.TrioToken | None = None
         self._peer_stopped = trio.Event()
         self._calls: set[trio.CancelScope] = set()  # pending; a failure cancels them
         self._traceback: TracebackType | None = None
@@ -65,13 +65,13 @@ class _Supervisor[T]:
     def cancel_opening(self) -> None:
         """Cancel the peer's start without waiting. Safe in any thread."""
         self._is_aborted = True
-        if self._trio_token is not None:
-            self._trio_token.run_sync_soon(self._scope.cancel)
+        if self.trio_token is not None:
+            self.trio_token.run_sync_soon(self._scope.cancel)
 
     async def _run_peer(self, *, task_status: trio.TaskStatus[T | None]) -> None:
         """Open the peer, pass it to ``__enter__``, and keep it open until ``__exit__``."""
         opened = None
-        self._trio_token = trio.lowlevel.current_trio_token()
+        self.trio_token = trio.lowlevel.current_trio_token()
         if self._is_aborted:
             self._scope.cancel()
         try:
