@@ -17,21 +17,27 @@ class LedgerState:
     """
 
     def __init__(self, checkpoint: Checkpoint, genesis: Genesis) -> None:
+        self._checkpoint = checkpoint
+        self._market_count = len(genesis.markets)
         if (extension := checkpoint.extension) is not None:
-            self.origin, ledgers = extension.origin, extension.ledgers
+            self.origin = extension.origin
         else:
             self.origin = Origin(checkpoint.state(genesis).time_ms, checkpoint.latest_entry_ms)
-            ledgers = tuple(
-                MarketLedger(total.trades, total.commands) for total in checkpoint.totals
-            )
-        new_market_count = len(genesis.markets) - len(ledgers)
-        self._ledgers = list(ledgers) + [MarketLedger()] * new_market_count
+
+    def _ledgers_in(self, indices: range) -> list[MarketLedger]:
+        """Return the ledgers of these markets. That of a market that was listed later is empty."""
+        part = slice(indices.start, indices.stop)
+        if (extension := self._checkpoint.extension) is not None:
+            ledgers = [*extension.ledgers[part]]
+        else:
+            totals = self._checkpoint.totals[part]
+            ledgers = [MarketLedger(total.trades, total.commands) for total in totals]
+        return ledgers + [MarketLedger()] * (len(indices) - len(ledgers))
 
     def snapshot(self, history: CheckpointedHistory, anchors: Sequence[Reference]) -> Snapshot:
         """Return one market's ledger, with its final trades since the checkpoint."""
         market = history.live
-        is_listed = market.index < len(self._ledgers)
-        ledger = self._ledgers[market.index] if is_listed else MarketLedger()
+        (ledger,) = self._ledgers_in(range(market.index, market.index + 1))
         return Snapshot(market.symbol, self.origin, *ledger, history.segments(), anchors)
 
     def appended(
@@ -42,7 +48,7 @@ class LedgerState:
         A slot's reads skip the blocks that are dated before it opens. So a block's date must reach
         to the time at which its late orders were matched, which can be later than the seal's.
         """
-        ledgers = list(self._ledgers)
+        ledgers = self._ledgers_in(range(self._market_count))
         blocks = []
         for index, later in enumerate(segments):
             if not later:
