@@ -14,13 +14,14 @@ book changes.
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator, Sequence
 from heapq import heappop, heappush
+from itertools import chain, filterfalse
 from operator import attrgetter
 from typing import TypeAlias, final
 
 from gossipbook.book.holdings import cost
 from gossipbook.book.level import Key, Level, RestingOrder
 from gossipbook.book.order_book import OrderBook
-from gossipbook.book.ranks import base_of, slice_around, suffix_at
+from gossipbook.book.ranks import base_of, slice_around, suffixes_at
 from gossipbook.identity import PeerId
 
 Expiry: TypeAlias = tuple[int, Key]
@@ -129,14 +130,14 @@ class ExpiredOrders:
             found.append((level.price, level.volume - lots, level.count - orders))
         return found
 
-    def suffixes(self, now_ms: int) -> set[bytes]:
-        """Return the markets of a family in which an order is open at `now_ms`."""
+    def suffixes(self, now_ms: int) -> list[bytes]:
+        """Return the markets of a family in which an order is open at `now_ms`, sorted."""
         self._hide(self.count(now_ms))
-        return {
-            suffix_at(rank)
+        open_ranks = [
+            filterfalse({*empty}.__contains__, half.ranks)
             for half, empty in zip(self._book.halves, self._empty_ranks, strict=True)
-            for rank in _descending_without(half.ranks, empty)
-        }
+        ]
+        return suffixes_at(chain(*open_ranks))
 
     def _hide(self, count: int) -> None:
         """Hide exactly the first `count` expired orders. The count falls if a clock steps back."""

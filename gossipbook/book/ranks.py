@@ -13,13 +13,15 @@ salt differs between processes. It changes no order, and never reaches a root or
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import groupby
 from typing import Final, final
 
 from gossipbook.genesis import MAX_SYMBOL_LENGTH
 
 _PRICE_BITS: Final = 66
 _SALT_BITS: Final = 64
+_NAME_SHIFT: Final = _PRICE_BITS + _SALT_BITS
 
 SPAN: Final = 1 << _PRICE_BITS
 """The width of a market's range. Each base is a multiple of it."""
@@ -34,7 +36,16 @@ def base_of(suffix: bytes) -> int:
 
 
 def suffix_at(rank: int) -> bytes:
-    name = rank + _REACH >> _PRICE_BITS + _SALT_BITS
+    return _suffix_named(rank + _REACH >> _NAME_SHIFT)
+
+
+def suffixes_at(ranks: Iterable[int]) -> list[bytes]:
+    """Return each market that has some of these ranks, sorted."""
+    names = sorted([rank + _REACH >> _NAME_SHIFT for rank in ranks])  # unsalted, so no set
+    return [_suffix_named(name) for name, _ in groupby(names)]
+
+
+def _suffix_named(name: int) -> bytes:
     return name.to_bytes(MAX_SYMBOL_LENGTH).rstrip(b"\0")
 
 

@@ -60,13 +60,29 @@ class MarketHistory(ABC):
 
     # ---------------------------------------------------------------- orders
 
-    def open_orders(self, author: PeerId, suffix: bytes = b"") -> list[OrderStatus]:
-        """Return an author's open orders by symbol, bids before asks, best prices first."""
-        statuses = map(self.status_of, self.live.engine.open_keys(author, self.live.now_ms, suffix))
-        orders = [status for status in statuses if status and status.state == "open"]
+    def open_orders(
+        self, author: PeerId, suffix: bytes = b"", last: int | None = None
+    ) -> list[OrderStatus]:
+        """Return an author's open orders by symbol, bids before asks, best prices first; or the
+        newest ``last`` of them, in any order.
+        """
+        keys = self.open_keys(author, suffix)
+        if last is not None:
+            keys = self.live.engine.newest_of(keys, last)
+        orders = [*filter(None, map(self.status_of, keys))]
         if self.live.revision.market.family:
             orders.sort(key=attrgetter("order_id.market"))
         return orders
+
+    def open_keys(self, author: PeerId, suffix: bytes = b"", local_ms: int = 0) -> list[Key]:
+        """Return the keys of the ``open_orders``, which costs a small part of their statuses. With
+        ``local_ms``, also leave out those whose expiry a deferred replay has yet to report.
+        """
+        live, engine = self.live, self.live.engine
+        keys = engine.open_keys(author, max(live.now_ms, local_ms), suffix)
+        if engine.is_timed:
+            return [key for key in keys if not engine.finally_expired(key, live.final_ms)]
+        return keys
 
     def status_of(self, key: Key) -> OrderStatus | None:
         """Return an order's status; None if the order is unknown or pruned."""

@@ -64,9 +64,11 @@ class SessionState:
         """Return the number of trades under a listed symbol. No peer counts them by suffix."""
         return inspection.market_totals(self.peer, symbol).trades
 
-    def open_orders(self, market: str | None = None) -> list[gb.OrderStatus]:
+    def open_orders(
+        self, market: str | None = None, last: int | None = None
+    ) -> list[gb.OrderStatus]:
         """Return own open orders, oldest first; in all markets if ``market`` is None."""
-        orders = self.peer.orders(market)
+        orders = self.peer.orders(market, last=last)
         now = inspection.local_time(self.peer)  # a deferred replay also defers expiries
         alive = [order for order in orders if order.expires is None or order.expires > now]
         return sorted(alive, key=lambda order: (order.time, order.order_id[2:]))

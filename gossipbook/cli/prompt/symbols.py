@@ -1,7 +1,6 @@
 """Symbols at the prompt: the market that a typed one means, and the active ones of a family."""
 
 import re
-from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import gossipbook as gb
@@ -76,8 +75,10 @@ def answer_symbols(peer: PeerView, symbol: str | None, count: int) -> Answer:
     if symbol is not None:
         families = [genesis.market(symbol)]
     active = [found for family in families for found in peer.symbols(family.symbol)]
-    own = Counter(order.order_id.market for order in peer.orders(symbol))
-    rows = [(found, *best_prices(peer, found), own[found]) for found in active[:count]]
+    rows = [
+        (found, *best_prices(peer, found), inspection.open_order_count(peer, found))
+        for found in active[:count]
+    ]
     lines = [Line("no market of a family has an open order", "dim")]
     if rows:
         lines = table(("market", ">best bid", ">best ask", ">own open"), rows)

@@ -319,3 +319,4 @@ def test_backdated_extension_does_not_reopen_an_order_whose_expiry_is_final() ->
     updates_at(replica, now_ms)
     orders = replica.history("TEA").open_orders(maker.author)
     assert [order.order_id.index for order in orders] == [1]
+    assert replica.history("TEA").open_keys(maker.author) == [orders[0].order_id[1:]]

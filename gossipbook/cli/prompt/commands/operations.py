@@ -76,7 +76,7 @@ async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
 @click.command(cls=Command)
 async def status(session: SessionState) -> Answer:
     """Show this peer's state and counters."""
-    return answer_status(session.peer, session.store, open_orders=len(session.open_orders()))
+    return answer_status(session.peer, session.store)
 
 
 @click.command(cls=Command)

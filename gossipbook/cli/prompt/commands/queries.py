@@ -88,7 +88,7 @@ async def markets(session: SessionState) -> Answer:
             "best_ask": ask,
             "trades": session.trade_count(symbol),
         }
-        row["own_open"] = len(session.open_orders(symbol))
+        row["own_open"] = inspection.open_order_count(session.peer, symbol)
         if has_terms:
             row["state"] = state_of(session.peer, market)
         rows.append(("*" if symbol == listed else "", *row.values()))

@@ -285,11 +285,11 @@ async def test_flapping_line_loses_its_seat_at_most_twice_and_regains_it(down_s,
 async def test_witnesses_without_a_quorum_sign_nothing_and_name_who_must_return():
     async with club(3) as cluster:
         ann = cluster.peers[0]
-        assert answer_status(ann, "", open_orders=0).fields["may_fail"] == 1
+        assert answer_status(ann, "").fields["may_fail"] == 1
         entry_count = ann.entry_count
         cluster.partition([0], [1], [2])
         await trio.sleep(40)
-        assert answer_status(ann, "", open_orders=0).fields["may_fail"] == 0
+        assert answer_status(ann, "").fields["may_fail"] == 0
         assert all(peer.peer_id.hex()[:8] in str(ann.stall) for peer in cluster.peers[1:])
         cluster.heal()
         await trio.sleep(20)

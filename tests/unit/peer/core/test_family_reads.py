@@ -13,6 +13,7 @@ import gossipbook as gb
 from gossipbook import market_data
 from gossipbook.book.reports import Reports
 from gossipbook.finality.replica import checkpointed_history
+from gossipbook.peer import inspection
 from gossipbook.replica.packed.blocks import Block
 
 ITEMS = gb.Market("ITEM/*", family=True)
@@ -190,3 +191,24 @@ async def test_read_of_a_packed_symbol_decodes_and_builds_only_its_own_part():
                 async with ann.subscribe("ITEM/7", aggregate=candles) as changes:
                     assert [candle.close for candle in await anext(changes)] == [8]
             assert unpack.call_count <= 4 and build.call_count == 4
+
+
+@either_kind
+async def test_counts_and_newest_orders_build_no_other_status(witnesses):
+    async with gb.open_peers(GENESIS, 2, witnesses=witnesses) as (ann, bob):
+        await bob.submit(buy("ITEM/b"))
+        placed = []
+        for market, price in ("ITEM/c", 1), ("GOLD", 1), ("ITEM/b", 1), ("ITEM/a", 2), ("GOLD", 3):
+            placed.append((await ann.submit(buy(market, price))).order_id)
+            await trio.sleep(1)
+        await ann.submit(gb.ReplaceOrder(placed[0], price=4))
+        await ann.submit(buy("ITEM/a", expires=timedelta(seconds=5)))
+        assert inspection.open_order_count(ann, "ITEM/a") == 2
+        await trio.sleep(10)
+        with patch.object(Reports, "_status", autospec=True, side_effect=Reports._status) as status:
+            markets = None, "ITEM/*", "ITEM/a", "ITEM/b", "ITEM/none", "GOLD"
+            counts = [inspection.open_order_count(ann, market) for market in markets]
+            assert counts == [5, 3, 1, 1, 0, 2] and status.call_count == 0
+            assert [order.order_id for order in ann.orders("ITEM/*", last=2)] == placed[2:4]
+            assert status.call_count == 2
+        assert [order.order_id for order in ann.orders(last=3)] == placed[2:]
