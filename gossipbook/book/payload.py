@@ -180,16 +180,24 @@ def encode_payload(
     assert 1 <= len(instructions) <= MAX_COMMANDS, (
         f"invalid command count for one entry: {len(instructions)}"
     )
-    if client_ids is None:
-        return encode([_to_array(instruction) for instruction in instructions])
+    items: list[Encodable] = [*map(_to_array, instructions)]
+    if client_ids is not None:
+        items = _with_ids(items, client_ids)
+    data = cbor2.dumps(items)
+    # What matches the grammar needs none of the slower checks of `encode`.
+    return data if _PAYLOAD.fullmatch(data) else encode(items)
+
+
+def _with_ids(commands: list[Encodable], client_ids: Sequence[int]) -> list[Encodable]:
+    """Return a payload's items: the commands, and before them each change of the client id."""
     items: list[Encodable] = []
     latest = 0
-    for instruction, client_id in zip(instructions, client_ids, strict=True):
+    for command, client_id in zip(commands, client_ids, strict=True):
         if client_id != latest:
             items.append(client_id)
             latest = client_id
-        items.append(_to_array(instruction))
-    return encode(items)
+        items.append(command)
+    return items
 
 
 def decode_payload(data: bytes, market_count: int) -> tuple[Instruction, ...]:
@@ -265,15 +273,17 @@ def to_integers(command: Command, genesis: Genesis, author: PeerId) -> Instructi
     if isinstance(command, LimitOrder):
         index, suffix = genesis._revision_for_order(command.market)
         market = genesis.revisions[index]
-        return Placement(
+        fields = (
             index,
             SIDES.index(command.side),
             market.price_to_ticks(command.price),
             market.quantity_to_lots(command.quantity),
             NUMBERS[command.time_in_force, command.post_only],
             _expires_ms(command.expires, market),
-            label=label_for(suffix, command.ref),
+            0,
+            label_for(suffix, command.ref),
         )
+        return _new_tuple(Placement, fields)
     if isinstance(command, MarketOrder):
         index, suffix = genesis._revision_for_order(command.market)
         lots = genesis.revisions[index].quantity_to_lots(command.quantity)
@@ -358,17 +368,17 @@ def _target_market(order_id: CommandId, genesis: Genesis, author: PeerId) -> tup
 
 
 def _to_array(instruction: Instruction) -> list[Encodable]:
-    if isinstance(instruction, Cancellation):
-        return [_CANCEL, *instruction[:-1]]
-    if isinstance(instruction, Replacement):
-        array: list[Encodable] = [_REPLACE, *instruction[:-2]]
-    elif instruction.price == 0:
-        return [_MARKET_ORDER, instruction.market, instruction.side, instruction.quantity]
+    array: list[Encodable]
+    if isinstance(instruction, Placement):
+        market, side, price, quantity, order_type, expires_ms, _, _ = instruction
+        if price == 0:
+            return [_MARKET_ORDER, market, side, quantity]
+        array = [_LIMIT_ORDER, market, side, price, quantity, order_type]
+    elif isinstance(instruction, Replacement):
+        array, expires_ms = [_REPLACE, *instruction[:-3]], instruction.expires_ms
     else:
-        array = [_LIMIT_ORDER, *instruction[:-2]]
-    if not instruction.expires_ms:
-        array.pop()  # the expiry is optional
-    return array
+        return [_CANCEL, *instruction[:-1]]
+    return [*array, expires_ms] if expires_ms else array
 
 
 def _market_order(market: int, side: int, quantity: int) -> Placement:

@@ -61,7 +61,8 @@ class Writer:
             self._takes_more = lambda: False  # a later write could leave a gap in a log
             return
         self._queue.append(write)
-        self._wake.unpark_all()
+        if self._wake:
+            self._wake.unpark_all()
 
     @trio.lowlevel.enable_ki_protection
     async def run(self) -> None:

@@ -53,17 +53,21 @@ class Retired(NamedTuple):
 
 
 class RetiredEngines(RetainedHistory):
-    """The history of a market with checkpoints. ``retired`` is oldest first."""
+    """The history of a market with checkpoints. ``retired`` is oldest first, and may change."""
 
     is_ever_pruned = True
 
     def __init__(self, live: MarketReplica, retired: Sequence[Retired]) -> None:
         super().__init__(live)
-        self._engines = [engine for _, engine, _ in retired]
+        self._retired = retired
+
+    @property
+    def _engines(self) -> list[MatchingEngine]:
+        return [engine for _, engine, _ in self._retired]
 
     @property
     def pruned_count(self) -> int:
-        oldest = self._engines[0] if self._engines else self._live.engine
+        oldest = self._retired[0].engine if self._retired else self._live.engine
         return oldest.offset + oldest.first_position
 
     def _parts(self) -> Sequence[Reports]:
@@ -79,7 +83,7 @@ class RetiredEngines(RetainedHistory):
         return reversed(self._engines)
 
     def closed_status(self, key: Key) -> OrderStatus | None:
-        for engine in reversed(self._engines):
+        for _, engine, _ in reversed(self._retired):
             if (status := engine.order(key)) is not None:
                 return status
         return None
@@ -131,6 +135,7 @@ class CheckpointedHistory(MarketHistory):
     def __init__(self, live: MarketReplica) -> None:
         super().__init__(live)
         self._retired: list[Retired] = []  # oldest first
+        self._retained = RetiredEngines(live, self._retired)
         self._begin_interval(live.engine)
 
     def _begin_interval(self, engine: MatchingEngine) -> None:
@@ -210,7 +215,7 @@ class CheckpointedHistory(MarketHistory):
 
     def prune(self, number: int) -> None:
         """Drop the history up to this checkpoint."""
-        self._retired = [retired for retired in self._retired if retired.until > number]
+        self._retired[:] = [retired for retired in self._retired if retired.until > number]
 
     # ---------------------------------------------------------------- state sync
 
@@ -255,7 +260,7 @@ class CheckpointedHistory(MarketHistory):
 
     @property
     def retained(self) -> RetiredEngines:
-        return RetiredEngines(self.live, self._retired)
+        return self._retained
 
     def as_update(self, suffix: bytes = b"") -> Update:
         offset = self._retired[0].offset if self._retired else self.live.offset

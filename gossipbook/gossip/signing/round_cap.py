@@ -32,14 +32,13 @@ def capped(
     signed_ms: int,
 ) -> Sequence[Instruction]:
     """Return dated commands as they are signed at ``signed_ms``, for a call at ``called_ms``."""
-    caps_ms = {
-        number: _cap_ms(number, genesis, expected, called_ms=called_ms, signed_ms=signed_ms)
-        for number in {command.market for command in commands}
-        if number < len(genesis.revisions)
-    }
+    caps_ms: dict[int, int] = {}
     result: list[Instruction] = []
     for command in commands:
-        cap_ms = caps_ms.get(command.market, 0)
+        number = command.market
+        if (cap_ms := caps_ms.get(number)) is None:
+            cap_ms = _cap_ms(number, genesis, expected, called_ms=called_ms, signed_ms=signed_ms)
+            caps_ms[number] = cap_ms
         if command.label and (slot_ms := _slot_close_ms(command, genesis)):
             cap_ms = min(slot_ms, cap_ms or slot_ms)
         if cap_ms and not isinstance(command, Cancellation) and _outlasts(command, cap_ms):
@@ -80,8 +79,13 @@ def _cap_ms(
     number: int, genesis: Genesis, expected: ExpectedMarket, *, called_ms: int, signed_ms: int
 ) -> int:
     """Return the cap of the commands that name revision ``number``; 0 for none."""
-    named = genesis.revisions[number]
-    latest = genesis.market(named.symbol)
+    revisions = genesis.revisions
+    if number >= len(revisions):
+        return 0
+    named = revisions[number]
+    latest = genesis.markets[genesis.market_index(named.symbol)]
+    if not (named.closes or latest.closes):
+        return 0
     if latest.patient:
         return 0  # it has only one round, and would reject an expiry
     if 0 < called_ms < named.closes_ms <= signed_ms and _was_halted(number, genesis):

@@ -22,6 +22,7 @@ from gossipbook.gossip.framework.witness_events import FinalityStalled
 from gossipbook.identity import PeerId
 from gossipbook.ledger.order_fills import FillSearch
 from gossipbook.ledger.query import Query, Reading
+from gossipbook.market_data.exact import ZERO, add
 from gossipbook.peer.core.machine import GossipProtocol
 from gossipbook.peer.core.receipts import OrderResult, Receipt
 from gossipbook.replica.final_position import unpack_position
@@ -148,18 +149,19 @@ class FinalView:
             if history is None or symbol != order_id.market:
                 history = self._sealed_market(symbol := order_id.market)
             key = order_id.author, order_id.seq, order_id.index
-            status = history.final_status_of(key) or self._peer.replica.queries.closed_order(
-                order_id
-            )
-            if status is None:
-                raise HistoryForgotten(
-                    f"{order_id} was placed long ago and is no longer open; this peer has pruned "
-                    "its outcome"
-                )
-            results.append(
-                OrderResult(status, tuple(history.retained.final_fills_of(key)), receipt)
-            )
+            status = history.final_status_of(key) or self._pruned_status(order_id)
+            fills = tuple(history.retained.final_fills_of(key)) if status.filled else ()
+            results.append(OrderResult(status, fills, receipt))
         return results
+
+    def _pruned_status(self, order_id: OrderId) -> OrderStatus:
+        status = self._peer.replica.queries.closed_order(order_id)
+        if status is None:
+            raise HistoryForgotten(
+                f"{order_id} was placed long ago and is no longer open; this peer has pruned its "
+                "outcome"
+            )
+        return status
 
     def fill_searches(self, results: Sequence[OrderResult]) -> list[FillSearch]:
         """Return a ledger search for each market in which the results of one entry lack fills.
@@ -171,9 +173,12 @@ class FinalView:
             return []  # history is pruned only up to a checkpoint
         missing: dict[str, dict[OrderId, Fraction]] = {}
         for result in results:
-            order_id = result.receipt.order_id
-            retained = sum(Fraction(fill.quantity) for fill in result.fills)
-            if (quantity := Fraction(result.filled) - retained) > 0:
+            retained = ZERO
+            for fill in result.fills:
+                retained = add(retained, fill.quantity)
+            if retained < result.order.filled:
+                order_id = result.receipt.order_id
+                quantity = Fraction(result.filled) - Fraction(retained)
                 missing.setdefault(order_id.market, {})[order_id] = quantity
         return [
             FillSearch(

@@ -122,11 +122,12 @@ def make_receipts(
 ) -> list[Receipt]:
     """Return a receipt for each command of one ``submit`` call."""
     receipts = []
+    revisions, seq, entry_id = genesis.revisions, submitted.seq, submitted.entry_id
     for index, instruction in enumerate(instructions, submitted.first_index):
-        market, label = genesis.revisions[instruction.market], instruction.label
+        market, label = revisions[instruction.market], instruction.label
         symbol = market._symbol_with(suffix_in(label)) if label else market.symbol
-        command_id = order_id = CommandId(symbol, author, submitted.seq, index)
+        command_id = order_id = CommandId(symbol, author, seq, index)
         if not isinstance(instruction, Placement):
             order_id = CommandId(symbol, author, instruction.target_seq, instruction.target_index)
-        receipts.append(Receipt(command_id, order_id, submitted.entry_id, seen_by))
+        receipts.append(Receipt(command_id, order_id, entry_id, seen_by))
     return receipts
