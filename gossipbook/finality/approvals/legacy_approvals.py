@@ -38,6 +38,12 @@ class LegacyApprovals:
         self._markets = _listings_at_risk(replica, approvals) if approvals.is_witness else []
         self._has_seen_level_0 = replica.awaits_activation
 
+    @property
+    def may_need_signing(self) -> bool:
+        """Whether ``to_sign`` has anything to look at."""
+        is_unseen = self._replica.awaits_activation and not self._has_seen_level_0
+        return is_unseen or bool(self._markets)
+
     def end(self) -> None:
         """Forget the approvals, because the witness has lost its seat."""
         self._markets = []

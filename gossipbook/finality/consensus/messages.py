@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from gossipbook.errors import ProtocolViolation
 from gossipbook.gossip.framework.decoding import read_bytes, read_int, require
 from gossipbook.log.seal import STATE, Vote, pack_votes, unpack_votes
 
@@ -29,10 +30,13 @@ class Votes(NamedTuple):
     @classmethod
     def read(cls, votes: Any, *seals: Any) -> Votes:
         read = unpack_votes(read_bytes(votes))
-        require(0 < len(read) <= MAX_VOTES, f"1 to {MAX_VOTES} votes per message")
-        require(all(vote.kind != STATE for vote in read), "consensus votes, not checkpoint votes")
-        require(len(seals) <= SEALS_AT_ONCE, f"at most {SEALS_AT_ONCE} seals per message")
-        return cls(read, tuple(read_bytes(seal) for seal in seals))
+        if not 0 < len(read) <= MAX_VOTES:
+            raise ProtocolViolation(f"1 to {MAX_VOTES} votes per message")
+        if STATE in [vote.kind for vote in read]:
+            raise ProtocolViolation("consensus votes, not checkpoint votes")
+        if len(seals) > SEALS_AT_ONCE:
+            raise ProtocolViolation(f"at most {SEALS_AT_ONCE} seals per message")
+        return cls(read, tuple(map(read_bytes, seals)))
 
 
 class Seals(NamedTuple):

@@ -150,12 +150,14 @@ class VotingState:
         """Group the votes by seal number and ballot, omitting non-witnesses and counted votes."""
         equal: dict[tuple[int, Ballot], dict[PeerId, Vote]] = {}
         for vote in votes:
+            number, view, kind, value, witness, _ = vote
+            ballot = view, kind, value
             if (
-                vote.number in (self.number, self.number + 1)
-                and vote.witness in self.witnesses
-                and vote.witness not in self.votes.get(vote.number, {}).get(vote[1:4], ())
+                number in (self.number, self.number + 1)
+                and witness in self.witnesses
+                and witness not in self.votes.get(number, {}).get(ballot, ())
             ):
-                equal.setdefault((vote.number, vote[1:4]), {})[vote.witness] = vote
+                equal.setdefault((number, ballot), {})[witness] = vote
         return equal
 
     def _is_near(self, vote: Vote) -> bool:
@@ -328,13 +330,11 @@ class VotingState:
         """Return whether the leader's proposal is too old to accept, so that the view can be
         skipped.
         """
-        seals = [self.seals.get(value) for value in self._proposed()]
-        return any(
-            seal is not None
-            and self.history.is_outdated(seal)
-            and not self._was_accepted_before(seal.id)
-            for seal in seals
-        )
+        for value in self._proposed():
+            seal = self.seals.get(value)
+            if seal and self.history.is_outdated(seal) and not self._was_accepted_before(value):
+                return True
+        return False
 
     def _was_accepted_before(self, value: SealId) -> bool:
         return any(value in self.certified(earlier, ACCEPT) for earlier in range(self.view))
