@@ -91,7 +91,7 @@ class Probation(FinalityComponent):
         self._access = access
         self._codec = codec
         self.open_link: Callable[[LinkUp], None] = lambda _: None
-        self.receive: Callable[[Received], None] = lambda _: None
+        self.receive: Callable[[Received], object] = lambda _: None
         """These process the inputs that were held back."""
         self._candidates: dict[LinkId, _Candidate] = {}  # oldest first
         self._refused_until_us: dict[PeerId, int] = {}

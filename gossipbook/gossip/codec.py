@@ -49,8 +49,6 @@ MARKET_KINDS: dict[int, Any] = {
 }
 """The message classes by their numbers on the wire, which a version of the link protocol fixes."""
 
-NO_CHANGE = object()
-
 
 class Rule(NamedTuple):
     """The handler, rate limit and access check for one kind of message.

@@ -194,6 +194,13 @@ class VotingState:
         """Return whether this witness remembers having signed this vote of its key."""
         return self.signed.get((vote.number, vote.view, vote.kind)) == vote.value
 
+    def is_inconclusive(self, vote: Vote) -> bool:
+        """Return whether a counted vote only equals one of ours in this view, which still has no
+        certificate of that kind. Such a vote lets no rule apply that did not apply before.
+        """
+        is_current = vote.number == self.number and vote.view == self.view
+        return is_current and self.has_cast(vote) and not self.certified(self.view, vote.kind)
+
     def voters(self, kind: int, value: SealId) -> Collection[PeerId]:
         """Return the witnesses that have cast this vote in this view."""
         return self.votes.get(self.number, {}).get((self.view, kind, value), {}).keys()

@@ -12,6 +12,11 @@ from gossipbook.identity import PeerId
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 
+NO_CHANGE = object()
+"""What the handler of an input returns if it has changed nothing that an ``after_step`` hook must
+see now. The hooks cost more than most inputs do, and such a step skips them.
+"""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:

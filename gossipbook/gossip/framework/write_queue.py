@@ -12,8 +12,9 @@ A release that comes without notice, as at a start, is stored afterwards.
 """
 
 from collections.abc import Callable, Sequence
+from enum import Enum, auto
 
-from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.framework.component import NO_CHANGE, Component, Context
 from gossipbook.gossip.framework.interface import Address, Persist
 from gossipbook.identity import PeerId
 from gossipbook.log.clock import DEFAULT_TOLERANCE_MS, hlc_at, hlc_milliseconds
@@ -21,6 +22,15 @@ from gossipbook.log.entry import Entry
 from gossipbook.log.fork import ForkProof
 from gossipbook.replica.replica import Replica
 from gossipbook.replica.stored import Write
+
+
+class Saved(Enum):
+    """What it means that a write is durable."""
+
+    OWN_ENTRY = auto()
+    NEWS = auto()
+    """The store has recovered, or a caller of ``save_now`` has changed what a hook depends on."""
+    ROUTINE = auto()
 
 
 class WriteQueue(Component):
@@ -42,8 +52,8 @@ class WriteQueue(Component):
         """Called with each durable write that has left nothing in the queue."""
         self._unsaved: list[Write] = []
         self._waiting: list[Write] = []  # for any other write
-        self._callbacks: list[Callable[[], None]] = []  # to run once `_unsaved` is durable
-        self._callbacks_by_token: dict[int, list[Callable[[], None]]] = {}
+        self._callbacks: list[Callable[[], object]] = []  # to run once `_unsaved` is durable
+        self._callbacks_by_token: dict[int, list[Callable[[], object]]] = {}
         self._in_flight: dict[int, Write] = {}
         self._outbox.add_timer("persist", self._on_timer)
 
@@ -52,9 +62,10 @@ class WriteQueue(Component):
             self._unsaved.append(Write(entries, proofs))
             self._outbox.after("persist", self._config.persist_us)
 
-    def save_now(self, write: Write, then: Callable[[], None]) -> None:
+    def save_now(self, write: Write, then: Callable[[], object]) -> None:
         """Persist ``write`` and everything queued without delay, and call ``then`` when it is
         durable, as are all earlier writes. ``write`` may be empty. A failed write is retried.
+        Like the handler of an input, ``then`` may return ``NO_CHANGE``.
         """
         self._unsaved.append(write)
         self._callbacks.append(then)
@@ -154,20 +165,22 @@ class WriteQueue(Component):
         self.own_token = self._outbox.next_token()
         self._outbox.put(Persist(self.own_token, write))
 
-    def saved(self, token: int) -> bool:
-        """Record that a write is durable. Return whether it was the write of our own entry."""
+    def saved(self, token: int) -> Saved:
+        """Record that a write is durable, and call those who wait for it."""
+        saved = Saved.NEWS if self.is_failing else Saved.ROUTINE
         self.is_failing = False
         write = self._in_flight.pop(token, None)
         if write is not None and token in self._callbacks_by_token:
             for on_saved in self.saved_callbacks:
                 on_saved(write)
         for callback in self._callbacks_by_token.pop(token, ()):
-            callback()
+            if callback() is not NO_CHANGE:
+                saved = Saved.NEWS
         if token != self.own_token:
-            return False
+            return saved
         self.own_token = None
         self._outbox.after("persist", self._config.persist_us)
-        return True
+        return Saved.OWN_ENTRY
 
     def failed(self, first_token: int) -> bool:
         """Record that the write ``first_token`` and all later writes have failed, and queue them
