@@ -6,8 +6,9 @@ and a receiver fetches what is still missing.
 """
 
 from collections.abc import Callable
-from functools import cached_property
+from typing import Any
 
+from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.push import PushGossip
 from gossipbook.gossip.targets import BACKUP, PUSH
@@ -19,10 +20,10 @@ from gossipbook.replica.replica import Added
 class WitnessPush(PushGossip):
     """Also sends and fetches dependencies, and measures how long entries take to arrive."""
 
-    @cached_property
-    def timely_callbacks(self) -> list[Callable[[Entry], None]]:
+    def __init__(self, context: Context, **components: Any) -> None:
+        super().__init__(context, **components)
+        self.timely_callbacks: list[Callable[[Entry], None]] = []
         """Called with each pushed entry whose age shows its delay."""
-        return []
 
     def _matters_despite_fork(self, log: AuthorLog, entry: Entry) -> bool:
         """Our own void entries are reported."""
