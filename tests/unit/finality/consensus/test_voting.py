@@ -93,6 +93,19 @@ def test_accept_quorum_triggers_final_vote_and_final_quorum_decides() -> None:
     assert sorted(vote.witness for vote in certificate) == [A, B, D]
 
 
+def test_vote_is_inconclusive_only_if_it_equals_ours_and_completes_no_certificate() -> None:
+    witness = Witness(A)
+    voting, agreeing = witness.voting, Vote(1, 0, ACCEPT, X.id, C)
+    witness.receive(ACCEPT, X, B)
+    assert not voting.is_inconclusive(Vote(1, 0, ACCEPT, X.id, B)), "we have yet to follow it"
+    assert witness.votes() == [accept(X)]
+    assert voting.is_inconclusive(agreeing)
+    for change in {"value": Y.id}, {"view": 1}, {"number": 2}, {"kind": FINAL}:
+        assert not voting.is_inconclusive(agreeing._replace(**change))
+    witness.receive(ACCEPT, X, C)
+    assert not voting.is_inconclusive(agreeing), "it has completed the certificate"
+
+
 def test_witness_casts_at_most_one_accept_per_view() -> None:
     witness = Witness(A)
     witness.receive(ACCEPT, X, B)

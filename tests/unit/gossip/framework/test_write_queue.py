@@ -11,11 +11,11 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.finality.continuation.migration import continue_store, replica_of
 from gossipbook.finality.messages import encode_message
-from gossipbook.gossip.framework.component import Context
+from gossipbook.gossip.framework.component import NO_CHANGE, Context
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.framework.interface import Persist
 from gossipbook.gossip.framework.outbox import Outbox
-from gossipbook.gossip.framework.write_queue import CoveringClock, WriteQueue
+from gossipbook.gossip.framework.write_queue import CoveringClock, Saved, WriteQueue
 from gossipbook.log.seal import ACCEPT, Vote
 from gossipbook.randomness import SeededRandom
 from gossipbook.replica.stored import StoredState, Write
@@ -61,6 +61,19 @@ def test_store_counts_as_failing_only_from_a_failed_write_until_one_succeeds():
     assert disk.queue.is_failing
     disk.queue.saved(*disk.tokens())
     assert not disk.queue.is_failing
+
+
+def test_write_is_routine_unless_a_callback_or_a_recovery_has_changed_something():
+    disk = Disk()
+    for result, expected in (NO_CHANGE, Saved.ROUTINE), (None, Saved.NEWS):
+        disk.queue.save_now(Write(votes_from=3), lambda result=result: result)
+        assert disk.queue.saved(*disk.tokens()) is expected
+    disk.queue.save_now(Write(votes_from=3), lambda: NO_CHANGE)
+    disk.queue.failed(*disk.tokens())
+    disk.queue.save()
+    assert disk.queue.saved(*disk.tokens()) is Saved.NEWS
+    disk.queue.save_own(Write([disk.owner.write()], signed=True))
+    assert disk.queue.saved(*disk.tokens()) is Saved.OWN_ENTRY
 
 
 def test_callback_of_an_empty_write_waits_for_the_retry_of_an_earlier_one():
