@@ -28,8 +28,8 @@ four round trips replace that second.
 The backlogs must also be applied, so the peer waits for the replays that are deferred when the last
 one arrives. Later replays do not count: a link that keeps backdating always leaves one waiting.
 
-A frontier with thousands of new authors arrives in pages (``gossip/anti_entropy.py``). A link that
-has delivered one page returns to ``AWAITING_FRONTIER``, and gets no new time for that.
+A frontier with thousands of new authors takes several scans (``gossip/anti_entropy.py``). A link
+that has delivered the logs of one returns to ``AWAITING_FRONTIER``, and gets no new time for that.
 
 A link may itself be catching up, so that its frontier is only a part of the market. It announces
 that in its pings, to each link that has not reported what it awaits. So the peers from which it

@@ -10,7 +10,7 @@ So *a link carries no further heads while it is busy with the earlier ones*: whi
 transit, or while the history behind them is being downloaded. Each end acts on what it can see::
 
     this peer                                  holds back
-    has sent a large batch of heads            another large batch
+    has sent a large batch of heads            another large batch, except the next page
     awaits a large frontier                    exchanges
     downloads entries that the link claims     exchanges
     downloads a checkpoint, which has heads    exchanges
@@ -30,6 +30,7 @@ from typing import NamedTuple
 
 from gossipbook.gossip.fetching import Fetching
 from gossipbook.gossip.framework.component import Component, Context
+from gossipbook.gossip.framework.decoding import MAX_HEADS
 from gossipbook.gossip.overlay.allowance import SMALL_FRAME_BYTES, transit_us
 from gossipbook.gossip.overlay.flow_control import is_lost
 from gossipbook.gossip.overlay.link import Link, PerLink
@@ -59,6 +60,8 @@ class _Batch(NamedTuple):
 
     head_count: int
     at_us: int
+    start: bytes = b""
+    """The leaf at which a page begins."""
 
 
 _NO_BATCH = _Batch(0, 0)
@@ -129,9 +132,14 @@ class HeadPacing(Component):
         traffic.held_since_us = None
         return True
 
-    def allow_batch(self, link: Link, count: int) -> bool:
-        """Admit this many heads for sending. Return False to hold them back."""
-        return count <= SMALL_BATCH_HEADS or not self._await_arrival(link, self._traffic[link].sent)
+    def allow_batch(self, link: Link, count: int, start: bytes = b"") -> bool:
+        """Admit this many heads for sending. Return False to hold them back. A request for a page
+        with a later ``start`` shows that the previous one has arrived.
+        """
+        if count <= SMALL_BATCH_HEADS:
+            return True
+        sent = self._traffic[link].sent
+        return start > sent.start or not self._await_arrival(link, sent)
 
     def author_count(self, link: Link) -> int:
         """Return the size of the larger frontier: ours or the link's."""
@@ -140,14 +148,14 @@ class HeadPacing(Component):
     def on_author_count(self, link: Link, count: int) -> None:
         self._traffic[link].author_count = count
 
-    def on_sent(self, link: Link, count: int) -> None:
+    def on_sent(self, link: Link, count: int, start: bytes = b"") -> None:
         if count > SMALL_BATCH_HEADS:
-            self._traffic[link].sent = _Batch(count, self._outbox.now_us)
+            self._traffic[link].sent = _Batch(count, self._outbox.now_us, start)
 
     def on_requested(self, link: Link) -> None:
         traffic = self._traffic[link]
         if traffic.author_count > SMALL_BATCH_HEADS:
-            traffic.awaited = _Batch(traffic.author_count, self._outbox.now_us)
+            traffic.awaited = _Batch(min(traffic.author_count, MAX_HEADS), self._outbox.now_us)
 
     def on_arrived(self, link: Link) -> None:
         self._traffic[link].awaited = _NO_BATCH

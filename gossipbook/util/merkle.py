@@ -172,9 +172,9 @@ class MerkleTree:
             return EMPTY_ROOT
         return node.hash or _hash(node)
 
-    def subtree_items(self, prefix: Nibbles) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over (key, digest) for the keys with this prefix, in key order."""
-        return ((leaf.key, leaf.digest) for leaf in _leaves(self._below(prefix)))
+    def subtree_items(self, prefix: Nibbles, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over (key, digest) for the keys with this prefix from `start` on, in order."""
+        return ((leaf.key, leaf.digest) for leaf in _leaves(self._below(prefix), start))
 
     def _find(self, key: bytes) -> _Leaf | None:
         if len(key) != self.key_size_bytes:
@@ -378,12 +378,13 @@ def _hash(node: _Node) -> bytes:
     return result
 
 
-def _leaves(node: _Node | None) -> Iterator[_Leaf]:
+def _leaves(node: _Node | None, start: bytes = b"") -> Iterator[_Leaf]:
     pending = [] if node is None else [node]
     while pending:
         node = pending.pop()
         if type(node) is _Branch:
-            pending.extend(reversed(node.children))
-        else:
+            if not start or to_nibbles(node.key)[: node.depth] >= to_nibbles(start)[: node.depth]:
+                pending.extend(reversed(node.children))
+        elif node.key >= start:
             assert type(node) is _Leaf
             yield node

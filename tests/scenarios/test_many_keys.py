@@ -38,13 +38,13 @@ def test_peer_awaits_the_logs_beyond_its_limit_and_gets_each_head_about_twice():
     assert paged["key_bytes"] < whole["key_bytes"] + 240
 
 
-def test_peer_awaits_the_logs_beyond_its_limit_without_the_links_hashes():
+def test_peer_awaits_the_logs_beyond_its_limit_that_a_whole_frontier_has_named():
     config = gb.GossipConfig(unknown_authors_limit=16)
     assert join(config, keys=60, bytes_per_s=1_000_000)["joined_s"] < 5
 
 
-@pytest.mark.parametrize("withdraws", [False, True])
-def test_liar_with_endless_pages_delays_catching_up_only_by_its_patience(withdraws):
+@pytest.mark.parametrize("content", ["invented logs", "empty logs", "nothing"])
+def test_liar_with_endless_pages_delays_catching_up_only_by_its_patience(content):
     config = gb.GossipConfig(unknown_authors_limit=4)
     club = Club(3, witnesses=0, config=config, link=gb.Link(latency=(0.01, 0.01), tcp=True))
     honest, liar, newcomer = club.peers
@@ -55,11 +55,16 @@ def test_liar_with_endless_pages_delays_catching_up_only_by_its_patience(withdra
     def invent(message, recipient):
         if recipient != newcomer.index:
             return message
+        if content == "nothing":
+            return AllHeads((), end=(1 + next(numbers)).to_bytes(32, "big"))
         heads = tuple(Head(next(numbers).to_bytes(32, "big"), 1, b"h" * 32) for _ in range(8))
-        if withdraws:  # empty logs fill the limit, so that no page leaves anything to deliver
+        if (
+            content == "empty logs"
+        ):  # they fill the limit, so that no page leaves anything to deliver
             heads = (*[Head(head.author, 0, NO_ENTRY) for head in heads[:4]], *heads[4:])
-        club.send(liar.index, AllHeads(heads, has_more=True), to=[recipient])
-        return AllHeads(() if withdraws else heads)
+            club.send(liar.index, AllHeads(heads), to=[recipient])
+            return AllHeads((), end=heads[4].author)  # which withdraws them
+        return AllHeads(heads)
 
     club.lie(liar.index, Compare, lambda compare, _: compare._replace(frontier_root=b"z" * 32))
     club.lie(liar.index, AllHeads, invent)

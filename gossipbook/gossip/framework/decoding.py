@@ -10,7 +10,7 @@ from typing import Any
 
 from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId
-from gossipbook.log.frontier import HEAD_BYTES, Head, unpack_heads
+from gossipbook.log.frontier import HEAD_BYTES, LEAF_BYTES, Head, unpack_heads
 from gossipbook.log.ids import FurtherLogId, LogId, is_log_id
 from gossipbook.replica.divergence.cuts import Cut
 
@@ -53,6 +53,13 @@ def read_heads(packed: Any) -> tuple[Head, ...]:
     if len(data) > MAX_HEADS * HEAD_BYTES:
         raise ProtocolViolation(f"a message has more than {MAX_HEADS} heads")
     return tuple(unpack_heads(data))
+
+
+def read_bound(value: Any) -> bytes:
+    """Read the start or the end of a section of the frontier."""
+    bound = read_bytes(value)
+    require(len(bound) <= LEAF_BYTES, "a bound of a page of heads is too long")
+    return bound
 
 
 def pack_cuts(cuts: Iterable[Cut]) -> bytes:

@@ -195,7 +195,11 @@ class Link:
     """The time that one of several witnesses offers."""
     trips: RoundTrips = field(default_factory=RoundTrips)
     logs: dict[LogId, RemoteLog] = field(default_factory=dict)
-    """What the remote peer holds of each author's log. Only ``fetching`` writes this."""
+    """What the remote peer holds of each author's log. With many logs, those that are equal may
+    have no record. Only ``fetching`` writes this, and the next field.
+    """
+    equal_entry_count: int = 0
+    """Our number of entries when a frontier of that many logs was last equal to the peer's."""
     seal_number: int = -1
     """The peer's latest seal; -1 until it announces one. Only the consensus engine writes this."""
     has_sent_frontier: bool = False

@@ -78,6 +78,8 @@ class PeerStatistics:
     """Authors with two logs that overlap in time (``LogsOverlap``)."""
     void_commands: int = 0
     """Commands of this key that it has reported as void, or perhaps void (``CommandsVoided``)."""
+    logs: int = 0
+    """The logs of all keys. Without witnesses, a start that finds no pen begins one more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,4 +200,5 @@ def entries_ahead_and_behind(link: Link, replica: Replica) -> tuple[int, int]:
             )
         else:
             common += length
+    common = max(common, min(link.equal_entry_count, replica.entry_count))
     return ahead, replica.entry_count - common

@@ -75,8 +75,12 @@ class Grammar:
             lambda: News(some(self.run, most=2), some(self.head), self._coin(), self._coin()),
             lambda: GetEntries(some(self._range)),
             lambda: Compare(root(), *(number() for _ in range(5)), self._cuts()),
-            lambda: AllHeads(some(self.head), self.random.below(ALL_PARTS + 1), self._coin()),
-            lambda: GetHeads(self._bytes(2_048)),
+            lambda: AllHeads(
+                some(self.head), self.random.below(ALL_PARTS + 1), *self._bounds(), number()
+            ),
+            lambda: GetHeads(
+                self._bytes(2_048), self._bounds()[0], self.random.choice([1, 2, 1_024]), number()
+            ),
             lambda: GetIds(self._log(), some(number, least=1, most=16)),
             lambda: Ids(self._log(), some(lambda: (number(), self._bytes(32)), most=16)),
             lambda: Ping(number(), number()),
@@ -342,6 +346,11 @@ class Grammar:
         if self._pool.has_further_logs and self._coin():
             return self.random.choice([*self._pool.log_ids, *self.side.replica.logs])
         return self._author()
+
+    def _bounds(self) -> tuple[bytes, bytes]:
+        """Return the start and the end of a page of heads."""
+        start, end = sorted(self._log()[:32] for _ in range(2))
+        return start if self._coin() else b"", end if self._coin() and start < end else b""
 
     def _address(self) -> bytes:
         return self._one_of(ADDRESSES) or self._bytes(20)

@@ -105,7 +105,7 @@ export class Peer {
   }
 
   onGetHeads(link) {
-    link.send(KIND.AllHeads, join(this.logs.heads()), unhex("ff".repeat(32)), 0);
+    link.send(KIND.AllHeads, join(this.logs.heads()), unhex("ff".repeat(32)), join(), join(), 0);
   }
 
   onAllHeads(link, heads) {

@@ -11,7 +11,15 @@ from reference.merkle import naive_root
 from gossipbook.errors import ProtocolViolation, RemoteError
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import NO_ENTRY, EntryId
-from gossipbook.log.frontier import ALL_PARTS, HEAD_BYTES, Frontier, Head, pack_heads, unpack_heads
+from gossipbook.log.frontier import (
+    ALL_PARTS,
+    HEAD_BYTES,
+    Frontier,
+    Head,
+    Section,
+    pack_heads,
+    unpack_heads,
+)
 from gossipbook.util.merkle import EMPTY_ROOT
 
 AUTHORS = [PeerId(bytes([n]) * 32) for n in range(1, 7)]
@@ -125,6 +133,15 @@ def test_root_of_many_new_heads_matches_reference_also_after_a_change() -> None:
     assert frontier.root() == naive_frontier_root(heads)
 
 
+def test_section_has_the_logs_of_its_parts_from_its_start_to_below_its_end() -> None:
+    frontier = Frontier()
+    for author in AUTHORS:
+        frontier.set(head(author, 1))
+    section = Section(ALL_PARTS & ~(1 << 3), start=AUTHORS[1], end=AUTHORS[4])
+    assert section.select(AUTHORS) == [AUTHORS[1], AUTHORS[3]]
+    assert [leaf.author for leaf in frontier.heads_in(section)] == [AUTHORS[1], AUTHORS[3]]
+
+
 def test_empty_log_without_a_fork_is_omitted_from_the_frontier() -> None:
     frontier = Frontier()
     frontier.set(head(AUTHORS[0], 2))
@@ -142,7 +159,7 @@ def test_partitions_split_heads_by_first_byte_of_author(
     for author, length in changes:
         frontier.set(head(author, length))
     chosen = [leaf for leaf in frontier.heads() if parts >> leaf.author[0] & 1]
-    assert frontier.heads(parts) == chosen
+    assert [*frontier.heads_in(Section(parts))] == chosen
     for part in {author[0] for author in AUTHORS}:
         below = [leaf for leaf in frontier.heads() if leaf.author[0] == part]
         assert frontier.part_root(part) == naive_frontier_root(below)

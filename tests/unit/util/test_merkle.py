@@ -193,6 +193,15 @@ def test_tree_that_is_built_at_once_matches_reference_and_can_be_edited(items, k
     assert_same(tree, items | {key: digest})
 
 
+@pytest.mark.long
+@example_counts(in_ci=50, in_soaks=200)
+@given(contents, crowded_keys, st.integers(0, 3))
+def test_items_from_a_start_are_those_that_sort_at_or_after_it(items, key, size_bytes) -> None:
+    start = key[:size_bytes]
+    later = sorted(item for item in items.items() if item[0] >= start)
+    assert list(tree_of(items).subtree_items(b"", start)) == later
+
+
 def test_invalid_prefix_gives_empty_subtree() -> None:
     tree = tree_of(random_items(100, seed=4), 32)
     for prefix in (b"\x10", b"\xff", bytes(65), b"\x00" * 200):

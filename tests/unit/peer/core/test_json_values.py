@@ -204,7 +204,7 @@ KEYS = {
     "undone_commands deepest_undo latest_undo undo_depths fork_proofs divergences links caught_up "
     "queued_submits queue_drops commits commit_times_s gossip seals unsealed_entries final_trades "
     "finality_stalled unsigned_checkpoints guests tunnels relayed_tunnels relayed_bytes "
-    "overlapping_authors void_commands",
+    "overlapping_authors void_commands logs",
     "PeerUp": "type peer_id",
     "Proposal": "change approved_by missing",
     "Reachability": "address reached_from reached_at",
