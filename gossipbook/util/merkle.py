@@ -360,8 +360,10 @@ def _node_over(leaves: list[_Leaf], owner: object) -> _Node:
     slots: dict[int, list[_Leaf]] = {}
     for leaf in leaves:
         slots.setdefault(_nibble(leaf.key, depth), []).append(leaf)
-    bitmap = sum([1 << nibble for nibble in slots])
-    children = [_node_over(below, owner) for below in slots.values()]
+    bitmap, children = 0, []
+    for nibble, below in slots.items():
+        bitmap |= 1 << nibble
+        children.append(_node_over(below, owner))
     return _Branch(key, depth, bitmap, children, len(leaves), owner)
 
 

@@ -296,6 +296,7 @@ async def test_damaged_old_row_is_found_despite_the_cache(damage, caplog):
         "UPDATE entries SET seq = 99 WHERE seq = (SELECT max(seq) FROM entries)",
         "UPDATE entries SET author = 99 WHERE seq = (SELECT max(seq) FROM entries)",
         "UPDATE authors SET length = x'00'",
+        "UPDATE authors SET head = zeroblob(32)",
         "UPDATE authors SET checksum = zeroblob(16)",
     ],
 )

@@ -28,7 +28,7 @@ from blake3 import blake3
 from gossipbook.errors import EncodingError
 from gossipbook.identity import PeerId
 from gossipbook.replica.packed.summary import read_summary
-from gossipbook.storage.sqlite.cached_rows import Cached
+from gossipbook.storage.sqlite.cached_rows import Cached, StoredLog
 from gossipbook.storage.sqlite.schema import AuthorRow
 from gossipbook.util.disk import open_private, sync_descriptor
 
@@ -41,7 +41,7 @@ SPARE_BYTES = 64 * 1_048_576
 
 _HASH_BYTES = 32
 _SIZE_BYTES = 8
-_LOG = Struct(">39pQI")  # id, length, CRC
+_LOG = Struct(">39pQI16s")  # the id, and then a ``StoredLog``
 
 
 class CacheFile:
@@ -113,7 +113,7 @@ class CacheFile:
 
 
 def encode_logs(logs: Iterable[AuthorRow]) -> bytes:
-    return b"".join([_LOG.pack(row.author, row.length, row.rows_crc) for row in logs])
+    return b"".join([_LOG.pack(row.author, *StoredLog.of(row)) for row in logs])
 
 
 def write_cache(file: BinaryIO, stamp: bytes, records: Sequence[bytes]) -> None:
@@ -145,7 +145,10 @@ def read_cache(file: BinaryIO, stamp: bytes) -> Cached:
     logs = next(each, b"")
     if len(logs) % _LOG.size:
         raise EncodingError("the logs of the cache are malformed")
-    stored = {author: (length, crc) for author, length, crc in _LOG.iter_unpack(logs)}
+    stored = {
+        author: StoredLog(length, crc, checksum)
+        for author, length, crc, checksum in _LOG.iter_unpack(logs)
+    }
     summary = read_summary(each)
     if head != MARK + hasher.digest():
         raise EncodingError("the cache is damaged, or of another release, network or peer")

@@ -19,7 +19,7 @@ from gossipbook.log.ids import LogId
 from gossipbook.log.pages import PackedPrefix
 from gossipbook.replica.packed.summary import LogSummary, Summary
 from gossipbook.storage.sqlite.salvage import Row
-from gossipbook.storage.sqlite.schema import AuthorRow, signed_id_checksum
+from gossipbook.storage.sqlite.schema import AuthorRow, author_row, signed_id_checksum
 
 _IS_GAPLESS = """
 SELECT min(typeof(length) = 'integer' AND length >= 0)
@@ -35,12 +35,25 @@ _ROWS = "SELECT hlc, kind, names, payload, signature, checksum FROM entries ORDE
 _COLUMNS = 6
 
 
+class StoredLog(NamedTuple):
+    """A log as the store had it when the cache was written. It may be ahead of the summary."""
+
+    length: int
+    rows_crc: int
+    checksum: bytes
+    """That of its row in ``authors``."""
+
+    @staticmethod
+    def of(row: AuthorRow) -> StoredLog:
+        *_, checksum = author_row(row)
+        return StoredLog(row.length, row.rows_crc, checksum)
+
+
 class Cached(NamedTuple):
     """The content of a cache."""
 
     summary: Summary
-    stored: Mapping[LogId, tuple[int, int]]
-    """The length and ``rows_crc`` of each log in the store, which may be ahead of the summary."""
+    stored: Mapping[LogId, StoredLog]
 
 
 class CachedRows(NamedTuple):
@@ -51,6 +64,8 @@ class CachedRows(NamedTuple):
     prefixes: dict[LogId, PackedPrefix]
     tails: dict[int, range]
     """The seqs of the other rows, by author number."""
+    unchecked_authors: list[Row]
+    """The rows of ``authors`` that are not as the cache has them."""
 
 
 def read_cached_rows(
@@ -61,18 +76,21 @@ def read_cached_rows(
     """
     if connection.execute(_IS_GAPLESS).fetchall() != [(True,)]:
         return None
-    found = CachedRows({}, {}, {})
+    found = CachedRows({}, {}, {}, [])
     with closing(connection.execute(_ROWS)) as rows:
-        for number, author, length, _, _ in authors:
-            first, log_rows = 0, islice(rows, length)
+        for written in authors:
+            number, author, length, head, checksum = written
+            first, log_rows, is_unchanged = 0, islice(rows, length), False
             if (log := cached.summary.logs.get(author)) is not None:
-                first = log.length
+                first, stored = log.length, cached.stored.get(author)
                 row = found.logs[author] = AuthorRow(number, author, first, log.head_id)
                 prefix = _read_pages(log_rows, row, log)
-                if prefix is None or not _has_crc(log_rows, row, cached.stored.get(author)):
+                if prefix is None or stored is None or not _has_crc(log_rows, row, stored):
                     return None
                 found.prefixes[author] = prefix
-            if first < length:
+                is_unchanged = (length, head, checksum) == (first, log.head_id, stored.checksum)
+            if not is_unchanged:
+                found.unchecked_authors.append(written)
                 found.tails[number] = range(first, length)
                 deque(log_rows, maxlen=0)
     return found if len(found.logs) == len(cached.summary.logs) else None
@@ -93,15 +111,12 @@ def _read_pages(rows: Iterator[Row], row: AuthorRow, log: LogSummary) -> PackedP
     return prefix if checksum == signed_id_checksum(log.head_id, signature) else None
 
 
-def _has_crc(later_rows: Iterator[Row], row: AuthorRow, stored: tuple[int, int] | None) -> bool:
-    """Return whether a log has the CRC that the cache has ``stored``, which may cover more rows."""
-    if stored is None:
-        return False
-    length, crc = stored
-    if length <= row.length:
-        return crc == row.rows_crc
-    checksums = [later[-1] for later in islice(later_rows, length - row.length)]
-    return crc == _crc_of(checksums, row.rows_crc)
+def _has_crc(later_rows: Iterator[Row], row: AuthorRow, stored: StoredLog) -> bool:
+    """Return whether a log has the CRC of the ``stored`` one, which may cover more rows."""
+    if stored.length <= row.length:
+        return stored.rows_crc == row.rows_crc
+    checksums = [later[-1] for later in islice(later_rows, stored.length - row.length)]
+    return stored.rows_crc == _crc_of(checksums, row.rows_crc)
 
 
 def _crc_of(checksums: list[Any], crc: int) -> int:
