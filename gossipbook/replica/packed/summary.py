@@ -39,8 +39,8 @@ RECORD_ITEMS = 256
 """The most pages or live entries in one record."""
 
 _PAGE = Struct(">39p32sQ32sQQI")
-"""A row of ``PAGES``. A market may have a page in each of many thousand logs, and one struct is
-read far more quickly than seven items.
+"""One page. A market may have a page in each of many thousand logs, and one struct is read far more
+quickly than seven items.
 """
 
 
