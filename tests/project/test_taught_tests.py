@@ -31,7 +31,9 @@ class Case(NamedTuple):
 MISSES_A_TRADE = Edit("MatchingEngine._place", "ranks[-1] >= limit", "ranks[-1] > limit")
 RESTS_TOO_MUCH = Edit("MatchingEngine._place", "remaining = quantity", "remaining = quantity + 4")
 IGNORES_CANCELS = Edit("MatchingEngine._cancel", "self._cancel_resting", "")
-IGNORES_FINAL = Edit("PeerView.position", "market, keys, final=final", "market, keys, final=False")
+IGNORES_FINAL = Edit(
+    "PeerView.position", "history, keys, final=final", "history, keys, final=False"
+)
 WRONG_CASH = Edit("Position.cash", "self.received, self.spent", "self.spent, self.received")
 NEVER_PARTITIONS = Edit("MemoryNetwork.partition", ..., "pass")
 OVERBUYS = {'peer.exposure("TEA")["buy"]': 'peer.orders("TEA")'}
