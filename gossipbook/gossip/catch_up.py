@@ -277,10 +277,11 @@ class CatchUp(Component):
             self._access.set_caught_up(self.freshness.is_caught_up)
         if not self.freshness.is_caught_up:
             for link in self._peering.links.values():
-                phase = self._backlogs[link].phase
+                if (phase := self._backlogs[link].phase) in _FILLED:
+                    continue
                 if phase in _OUTDATED:
                     self._follow_pings(link)
-                elif link.has_sent_frontier and phase is LinkPhase.AWAITING_FRONTIER:
+                elif link.has_sent_frontier:
                     self._on_frontier(link)
             if self._lacks_only_own_log and self._has_own_log:
                 self._lacks_only_own_log = False
@@ -507,14 +508,19 @@ class CatchUp(Component):
         """Return the distance to a fetching peer that we announce on each of these links, or 0."""
         if self.freshness.is_caught_up or not self._fetching.is_repairing:
             return [0] * len(links)
-        awaited = list(filter(self._is_awaited, self._peering.links.values()))
+        if not (awaited := self._awaited_links()):
+            return [0] * len(links)
         return [self._fetch_distance_for(link, awaited) for link in links]
 
-    def _is_awaited(self, link: Link) -> bool:
-        backlog = self._backlogs[link]
-        has_seals = backlog.seal_number > self._replica.sealed.number
-        has_news = backlog.has_more or backlog.lengths or backlog.fetch_distance or has_seals
-        return bool(has_news) and not backlog.deadline.has_timed_out
+    def _awaited_links(self) -> list[Link]:
+        awaited, sealed_number = [], self._replica.sealed.number
+        for link in self._peering.links.values():
+            backlog = self._backlogs[link]
+            has_news = backlog.has_more or backlog.lengths or backlog.fetch_distance
+            has_seals = backlog.seal_number > sealed_number
+            if (has_news or has_seals) and not backlog.deadline.has_timed_out:
+                awaited.append(link)
+        return awaited
 
     def _fetch_distance_for(self, link: Link, awaited: list[Link]) -> int:
         others = [other for other in awaited if other is not link]

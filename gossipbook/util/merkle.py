@@ -162,15 +162,17 @@ class MerkleTree:
         self._owner = object()
         return copy
 
-    def subtree_root(self, prefix: Nibbles) -> bytes:
-        """Return the hash over the keys with this prefix, or `EMPTY_ROOT` if there are none.
-
-        The result equals the root of a tree that holds only these keys.
-        """
-        node = self._below(prefix)
-        if node is None:
-            return EMPTY_ROOT
-        return node.hash or _hash(node)
+    def roots_by_first_byte(self) -> dict[int, bytes]:
+        """Return, for each byte with which some key begins, the root of a tree of those keys."""
+        roots = {}
+        pending = [] if self._root is None else [self._root]
+        while pending:
+            node = pending.pop()
+            if type(node) is _Branch and node.depth < 2:
+                pending += node.children
+            else:
+                roots[node.key[0]] = node.hash or _hash(node)
+        return roots
 
     def subtree_items(self, prefix: Nibbles, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Iterate over (key, digest) for the keys with this prefix from `start` on, in order."""

@@ -434,7 +434,7 @@ def test_merkle_roots_match_vectors() -> None:
     assert tree.root() == BLOCKS["leaf.hash"]
     tree.set(b"\x1a", b"\xbb" * 32)
     assert tree.root() == BLOCKS["node.hash"]
-    assert tree.subtree_root(b"\x01\x02") == BLOCKS["leaf.hash"]
+    assert tree.roots_by_first_byte()[0x12] == BLOCKS["leaf.hash"]
 
 
 def test_frontier_root_matches_vector() -> None:

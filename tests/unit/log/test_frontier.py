@@ -1,5 +1,6 @@
 """The frontier: the encoding of log heads, and Merkle roots that depend only on the heads."""
 
+from itertools import groupby
 from struct import pack
 
 import pytest
@@ -160,6 +161,5 @@ def test_partitions_split_heads_by_first_byte_of_author(
         frontier.set(head(author, length))
     chosen = [leaf for leaf in frontier.heads() if parts >> leaf.author[0] & 1]
     assert [*frontier.heads_in(Section(parts))] == chosen
-    for part in {author[0] for author in AUTHORS}:
-        below = [leaf for leaf in frontier.heads() if leaf.author[0] == part]
-        assert frontier.part_root(part) == naive_frontier_root(below)
+    by_part = groupby(frontier.heads(), key=lambda leaf: leaf.author[0])
+    assert frontier.part_roots() == {part: naive_frontier_root([*below]) for part, below in by_part}

@@ -178,9 +178,9 @@ def test_keys_diverging_at_every_nibble_match_reference() -> None:
 @given(contents, st.lists(st.sampled_from([0, 1, 15]), max_size=6).map(bytes))
 def test_subtree_equals_tree_of_keys_with_prefix(items, prefix) -> None:
     tree = tree_of(items)
-    part = naive_subtree(items, prefix)
-    assert tree.subtree_root(prefix) == naive_root(part)
-    assert list(tree.subtree_items(prefix)) == sorted(part.items())
+    assert list(tree.subtree_items(prefix)) == sorted(naive_subtree(items, prefix).items())
+    parts = {key[0]: naive_subtree(items, bytes(divmod(key[0], 16))) for key in items}
+    assert tree.roots_by_first_byte() == {byte: naive_root(part) for byte, part in parts.items()}
 
 
 @pytest.mark.long
@@ -205,7 +205,6 @@ def test_items_from_a_start_are_those_that_sort_at_or_after_it(items, key, size_
 def test_invalid_prefix_gives_empty_subtree() -> None:
     tree = tree_of(random_items(100, seed=4), 32)
     for prefix in (b"\x10", b"\xff", bytes(65), b"\x00" * 200):
-        assert tree.subtree_root(prefix) == EMPTY_ROOT
         assert list(tree.subtree_items(prefix)) == []
 
 
