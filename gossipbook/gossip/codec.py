@@ -54,7 +54,7 @@ class Rule(NamedTuple):
     """The handler, rate limit and access check for one kind of message.
 
     A handler raises ``RemoteError`` for a protocol violation. The link is then closed, and the
-    sender is banned for a minute. It returns ``NO_CHANGE`` if no hook needs to run.
+    sender is banned for a minute. It can skip the hooks (``gossip/framework/component.py``).
     """
 
     handle: Callable[[Link, Any], object]

@@ -1,7 +1,7 @@
 """Slots for the large objects on the hot path.
 
 CPython reads an instance's attributes fastest while it has fewer than 30, and while nothing, such
-as a ``cached_property``, has asked for its ``__dict__``. Beyond that, a read takes several times as
+as a cached property, has asked for its ``__dict__``. Beyond that, a read takes several times as
 long. A slot is always fast, but a written list of slots would repeat each constructor.
 """
 

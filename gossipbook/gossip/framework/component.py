@@ -13,8 +13,8 @@ from gossipbook.randomness import SeededRandom
 from gossipbook.replica.replica import Replica
 
 NO_CHANGE = object()
-"""What the handler of an input returns if it has changed nothing that an ``after_step`` hook must
-see now. The hooks cost more than most inputs do, and such a step skips them.
+"""What the handler of an input returns if it has changed nothing that the hooks after a step must
+see now. They cost more than most inputs do, and such a step skips them.
 """
 
 
