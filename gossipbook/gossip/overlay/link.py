@@ -196,8 +196,10 @@ class Link:
     trips: RoundTrips = field(default_factory=RoundTrips)
     logs: dict[LogId, RemoteLog] = field(default_factory=dict)
     """What the remote peer holds of each author's log. With many logs, those that are equal may
-    have no record. Only ``fetching`` writes this, and the next field.
+    have no record. Only ``fetching`` writes this, and the next two fields.
     """
+    trimmed_logs: dict[LogId, RemoteLog] = field(default_factory=dict)
+    """The records that have left ``logs`` as equal. Only the link's status reads them."""
     equal_entry_count: int = 0
     """Our number of entries when a frontier of that many logs was last equal to the peer's."""
     seal_number: int = -1

@@ -188,7 +188,7 @@ def entries_ahead_and_behind(link: Link, replica: Replica) -> tuple[int, int]:
     Entries beyond a proven fork do not count on either side.
     """
     ahead = common = 0
-    for author, theirs in link.logs.items():
+    for author, theirs in (link.trimmed_logs | link.logs).items():
         length = theirs.presumed
         ours = replica.logs.get(author)
         if ours is None:

@@ -57,6 +57,11 @@ def page(first, end, *, is_last=False):
     return AllHeads(heads, start=leaf(first) if first else b"", end=b"" if is_last else leaf(end))
 
 
+def comparison(root=b"z" * 32):
+    """Return the comparison of a link with many logs."""
+    return Compare(root, 100_000, 0, 0, 0, 0, ())
+
+
 def starts_requested(outputs):
     return [request.start for request in sent_messages(outputs, GetHeads)]
 
@@ -126,3 +131,122 @@ def test_records_of_equal_logs_go_once_there_are_many_and_the_link_is_not_behind
     assert [*link.logs] == [authors[0]]
     peer.receive(1, Compare(replica.frontier.root(), 12, 0, 0, 0, 0, ()))
     assert entries_ahead_and_behind(link, replica)[1] == 0
+
+
+def test_link_is_not_behind_by_the_logs_whose_records_have_gone():
+    """In a busy market, the two frontiers may never be equal at a comparison."""
+    peer, authors = holder_of(12, whole_frontier_limit=4, unknown_authors_limit=4)
+    replica, (link,) = peer.protocol.replica, peer.protocol.links
+    peer.receive(1, AllHeads(tuple(map(replica.head, authors))))
+    peer.receive(1, AllHeads((), parts=0))
+    assert not link.logs and entries_ahead_and_behind(link, replica) == (0, 0)
+    replica.add([TestAuthor(20).write(hlc=at(10))], local_ms=peer.protocol.local_ms)
+    peer.receive(1, News((), (replica.head(authors[0])._replace(length=3),)))
+    assert entries_ahead_and_behind(link, replica) == (2, 1)
+
+
+def test_equal_frontier_confirms_many_logs_without_records():
+    peer, _ = holder_of(12, whole_frontier_limit=4)
+    replica, (link,) = peer.protocol.replica, peer.protocol.links
+    assert entries_ahead_and_behind(link, replica) == (0, 12)
+    peer.receive(1, comparison(replica.frontier.root()))
+    assert entries_ahead_and_behind(link, replica) == (0, 0)
+
+
+@pytest.mark.parametrize(("count", "kept_count"), [(7, 7), (12, 0)])
+def test_equal_frontier_drops_the_records_only_if_there_are_many(count, kept_count):
+    peer, authors = holder_of(count, whole_frontier_limit=4, unknown_authors_limit=4)
+    replica, (link,) = peer.protocol.replica, peer.protocol.links
+    peer.receive(1, AllHeads(tuple(map(replica.head, authors))))
+    peer.receive(1, comparison(replica.frontier.root()))
+    assert len(link.logs.keys() & authors) == kept_count
+
+
+def test_records_of_a_shorter_log_and_of_a_discarded_claim_stay():
+    peer, authors = holder_of(12, whole_frontier_limit=4, unknown_authors_limit=4)
+    replica, (link,) = peer.protocol.replica, peer.protocol.links
+    writer = TestAuthor(20)
+    replica.add([writer.write(hlc=at(10))], local_ms=peer.protocol.local_ms)
+    peer.receive(1, AllHeads(tuple(replica.frontier)))
+    replica.add([writer.write(hlc=at(11))], local_ms=peer.protocol.local_ms)
+    peer.protocol._fetching._discard_claim(link, authors[0])
+    peer.receive(1, AllHeads((), parts=0))
+    assert link.logs.keys() == {writer.author, authors[0]}
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        AllHeads((), start=leaf(5), end=leaf(5)),
+        AllHeads((), end=bytes(33)),
+        GetHeads(NO_HASHES, start=bytes(33)),
+        GetHeads(NO_HASHES, limit=0),
+        GetHeads(NO_HASHES, limit=1_025),
+    ],
+    ids=["no progress", "long end", "long start", "empty page", "large page"],
+)
+def test_invalid_bound_or_size_of_a_page_closes_the_link(message):
+    peer, _ = holder_of(0)
+    peer.receive(1, message)
+    assert not peer.protocol.links
+
+
+def test_page_is_no_larger_than_the_limit_on_unknown_logs():
+    peer, _ = holder_of(0, unknown_authors_limit=7)
+    (request,) = sent_messages(peer.receive(1, comparison()), GetHeads)
+    assert request.limit == 7
+
+
+def test_page_costs_both_ends_a_token_for_each_64_heads():
+    holder, _ = holder_of(128, requests_per_s=3)
+    assert sent_messages(holder.receive(1, GetHeads(NO_HASHES)), AllHeads)
+    assert not sent_messages(holder.receive(1, GetHeads(NO_HASHES, limit=1)), AllHeads)
+    requester, _ = holder_of(0, requests_per_s=6)
+    assert starts_requested(requester.receive(1, page(0, 128))) == []
+
+
+def test_only_logs_within_the_bounds_of_a_page_are_announced():
+    peer, authors = holder_of(5)
+    outputs = peer.receive(1, AllHeads((), start=authors[1][:32], end=authors[3][:32]))
+    assert [head.author for head in sent_messages(outputs, News)[0].heads] == authors[1:3]
+
+
+@pytest.mark.parametrize("ending", ["last page", "equal frontier"])
+def test_next_scan_begins_with_the_first_page(ending):
+    peer, _ = holder_of(0)
+    peer.receive(1, AllHeads((), end=leaf(5)))
+    equal = comparison(peer.protocol.replica.frontier.root())
+    peer.receive(1, AllHeads((), start=leaf(5)) if ending == "last page" else equal)
+    assert starts_requested(peer.receive(1, comparison())) == [b""]
+
+
+@pytest.mark.parametrize(("has_arrived", "after_s"), [(True, 0), (False, 21)])
+def test_paused_scan_resumes_once_its_page_has_arrived_or_is_overdue(has_arrived, after_s):
+    """The slowest line takes 20 s for one page, however many follow."""
+    peer, _ = holder_of(0, requests_per_s=2)
+    assert starts_requested(peer.receive(1, comparison())) == [b""]
+    if has_arrived:
+        assert starts_requested(peer.receive(1, AllHeads((), end=leaf(5)))) == []
+    peer.now_us += 1_000_000 * (1 + after_s)
+    assert len(starts_requested(peer.receive(1, comparison()))) == 1
+
+
+def test_ignored_claims_are_awaited_until_pages_have_listed_them_all():
+    peer, _ = holder_of(0, unknown_authors_limit=2)
+    (link,) = peer.protocol.links
+    reliability = peer.protocol._fetching.reliability[link]
+    peer.receive(1, News((), page(10, 14).heads))
+    peer.receive(1, AllHeads((), start=leaf(20)))
+    assert reliability.first_ignored == leaf(12)
+    assert starts_requested(peer.receive(1, AllHeads((), end=leaf(13)))) == [leaf(13)]
+    assert reliability.first_ignored == leaf(13)
+    peer.receive(1, AllHeads((), start=leaf(13)))
+    assert reliability.first_ignored is None
+
+
+def test_equal_frontier_leaves_no_ignored_claim():
+    peer, _ = holder_of(0, unknown_authors_limit=2)
+    (link,) = peer.protocol.links
+    peer.receive(1, page(0, 4))
+    peer.receive(1, comparison(peer.protocol.replica.frontier.root()))
+    assert not peer.protocol._fetching.has_ignored_claims(link)

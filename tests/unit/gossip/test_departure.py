@@ -57,3 +57,48 @@ def test_log_in_a_differing_part_or_beyond_the_page_stays_unconfirmed():
     assert not departure.is_complete
     peer.receive(1, first._replace(start=high.author, end=b""))
     assert departure.is_complete
+
+
+def test_log_that_we_write_is_asked_for_by_itself():
+    peer = Peer()
+    peer.submit(5)
+    peer.link(1, 2, b"two", dialled=True)
+    (request,) = sent_messages(peer.handle(Depart()), GetHeads)
+    assert (request.start, request.limit) == (key(1).peer_id, 1)
+
+
+def test_earlier_log_of_our_key_stays_unconfirmed_although_it_was_pushed():
+    peer = Peer()
+    peer.submit(5)
+    peer.link(1, 2, b"two", dialled=True)
+    replica, (link,) = peer.protocol.replica, peer.protocol.links
+    earlier = TestAuthor(1).further(1).write(hlc=at(10))
+    assert earlier.key == key(1).peer_id
+    replica.add([earlier], local_ms=peer.protocol.local_ms)
+    peer.handle(Depart())
+    peer.protocol._fetching.record_sent(link, earlier.author, 1)
+    peer.receive(1, AllHeads((), parts=0, end=b"\0"))
+    peer.receive(1, News((), (replica.head(key(1).peer_id),)))
+    assert not peer.protocol.departure.is_complete
+    peer.receive(1, News((), (replica.head(earlier.author),)))
+    assert peer.protocol.departure.is_complete
+
+
+def test_repeated_departure_covers_the_logs_that_have_arrived_since():
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    head = add_log(peer, 20)
+    peer.handle(Depart())
+    peer.receive(1, AllHeads((head,)))
+    add_log(peer, 21)
+    peer.handle(Depart())
+    assert not peer.protocol.departure.is_complete
+
+
+def test_log_that_a_page_omits_from_its_own_part_stays_unconfirmed():
+    peer = Peer()
+    peer.link(1, 2, b"two", dialled=True)
+    head = add_log(peer, 20)
+    (request,) = sent_messages(peer.handle(Depart()), GetHeads)
+    peer.receive(1, AllHeads((), 1 << head.author[0], version=request.version))
+    assert not peer.protocol.departure.is_complete
