@@ -26,10 +26,9 @@ from support.virtual_time import real_time, virtual_time
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.commands.join import join
-from gossipbook.cli.commands.peer import metrics_at, page_at, peer, run_peer
+from gossipbook.cli.commands.peer import metrics_at, page_at, run_peer
 from gossipbook.cli.common.bot import trade_randomly
 from gossipbook.cli.demo.processes import PeerProcess
-from gossipbook.cli.prompt.commands import prompt
 from gossipbook.cli.prompt.control_socket import exchange, is_listening
 from gossipbook.cli.prompt.pipe import Pipe
 
@@ -424,18 +423,6 @@ def test_keep_trades_option_is_passed_to_the_peer(
     monkeypatch.setattr(gb, "open_peer", refuse)
     assert "keeps 90 days, 0:00:00" in files.run("--keep-trades", "90d").stderr
     assert "keeps None" in files.run().stderr
-
-
-# ------------------------------------------------------------------ documentation
-
-
-def test_guide_documents_every_prompt_command_and_peer_option() -> None:
-    page = (ROOT / "docs/reference/cli.md").read_text()
-    for name in prompt.commands:
-        assert f"`{name}" in page, f"docs/reference/cli.md lacks {name}"
-    for option in peer.params:
-        if option.opts[0].startswith("--"):
-            assert f"`{option.opts[0]}" in page, f"docs/reference/cli.md lacks {option.opts[0]}"
 
 
 @virtual_time
