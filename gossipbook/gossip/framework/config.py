@@ -57,6 +57,7 @@ class GossipConfig:
     renew_us: int = 30_000_000
     """How often one link is replaced by a new random one, if the peer has at least ``link_target``
     links. It must also know of more peers than it has links, or have refused one for lack of room.
+    New random links make an eclipse attack harder, and each costs a handshake.
     """
     address_book_limit: int = 1_024
     peers_us: int = 10_000_000
@@ -85,7 +86,8 @@ class GossipConfig:
     """The interval under load between gossip rounds that forward other authors' entries, which
     batches entries into fewer frames. The peer's own entries do not wait for it. Unless ``fanout``
     is set, two unused rounds are saved up, so that a light load is not delayed. A queue on a link
-    stretches it by half, but not beyond 80 ms.
+    stretches it by half, but not beyond 80 ms. A shorter gap costs more frames and bytes, and a
+    longer one saves few.
     """
     tell_gap_us: int = 100_000
     """The interval under load between gossip rounds that only back up other peers' pushes."""
@@ -100,7 +102,8 @@ class GossipConfig:
     # Anti-entropy
     compare_us: int = 1_000_000
     """The average interval between anti-entropy rounds, in which a peer compares its logs with a
-    random link to find entries that pushes lost.
+    random link to find entries that pushes lost. Pushes deliver most entries, so a shorter interval
+    costs bytes and gains little time.
     """
     whole_frontier_limit: int = 1_000
     """Up to this many authors, peers exchange the heads of all logs. With more authors, they

@@ -158,7 +158,7 @@ class Scenario:
 
     def provably_different(self, command: gb.Command, receipt: gb.Receipt) -> Iterator[gb.Command]:
         """Yield commands that must be refused if they reuse the client id of ``command``, according
-        to docs/reference/errors.md.
+        to the rules in finality/signing/pruned_orders.py.
         """
         log, seq = self.bot.replica.logs[self.bot.peer_id], receipt.command_id.seq
         is_pruned = seq < log.first
