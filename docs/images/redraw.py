@@ -1,6 +1,6 @@
 """Redraws all pictures of simulated runs, or the named ones: python docs/images/redraw.py crash.svg
 
-Stored runs of the same code are reused. heal.png shows CPU times, and so needs an idle machine.
+Stored runs of the same code are reused.
 """
 
 import subprocess
@@ -11,7 +11,6 @@ ROOT = Path(__file__).resolve().parents[2]
 SCENARIOS = {
     "convergence.svg": "convergence",
     "protocols.svg": "protocols",
-    "heal.png": "heal",
     "zero_intelligence.svg": "examples/zero_intelligence/study.toml",
 }
 SCRIPTS = {

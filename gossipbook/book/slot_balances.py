@@ -4,6 +4,9 @@ A year has 35,040 quarters of an hour, and a checkpoint must not grow with them.
 slots with a trade are *kept*: their accounts are in the root and in snapshots, and an order for an
 older slot is rejected. The accounts of the others stay in memory until the next engine begins,
 since a rollback may make them the newest again.
+
+The root covers a slot's trades, but not its reserves. A corrupt reserve therefore shows only once
+it changes an outcome.
 """
 
 from bisect import bisect_left, insort

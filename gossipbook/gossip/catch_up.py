@@ -30,6 +30,8 @@ one arrives. Later replays do not count: a link that keeps backdating always lea
 
 A frontier with thousands of new authors takes several scans (``gossip/anti_entropy.py``). A link
 that has delivered the logs of one returns to ``AWAITING_FRONTIER``, and gets no new time for that.
+If honest scans outlast the deadline, and another link has nothing to deliver, this peer can count
+as caught up before it has all logs.
 
 A link may itself be catching up, so that its frontier is only a part of the market. It announces
 that in its pings, to each link that has not reported what it awaits. So the peers from which it

@@ -10,19 +10,9 @@ from gossipbook.experiments.measures import CAPTIONS
 
 PAGES = "docs/design/performance.md", "bench/measurements.md"
 TEXT = "\n".join((ROOT / page).read_text() for page in PAGES)
-IN_REAL_TIME = {
-    "Throughput",
-    "The longest step",
-    "Beside Serf",
-    "Resources",
-    "Memory and start time",
-    "A million orders",
-    "Many handovers",
-    "Families",
-}
+IN_REAL_TIME = {"Throughput", "The longest step", "Beside Serf", "Memory and start time"}
 NOT_COMPARED = {
     *IN_REAL_TIME,
-    "Further measurements",  # a table of contents
     "Counted work",  # has a comparison of its own
 }
 

@@ -41,6 +41,18 @@ A witness that leaves must not hand the time to those that remain. So its last o
 while, and after that each witness counts its own estimate in its place. Witnesses that then
 disagree stall, which can be undone. A seal with a wrong time cannot.
 
+Errors that pass
+----------------
+
+- If most clocks were fast and are set right, the seals keep the time from stepping back. It runs
+  slower for up to a few minutes. It does step back if all witnesses restart meanwhile.
+- If a sole witness's time steps back, a member that took its time from the seals stays ahead until
+  the next seal, for at most the holdover.
+- A member may sign before it learns the time of a slow sole witness. That order stays tentative,
+  and further ones wait, until its timestamp has passed.
+- If the only neighbour of a slow sole witness restarts, the members behind that neighbour can lose
+  the witness's time until it is passed on again. Their orders become final late meanwhile.
+
 All values are offsets from this machine's clock.
 """
 
