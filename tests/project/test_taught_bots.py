@@ -115,15 +115,14 @@ async def test_bookkeeper_outlasts_a_gap_in_the_ledger(table, monkeypatch):
 
 @virtual_time
 async def test_equivalents_of_ccxt_run():
-    page = (ROOT / "docs/guides/trading_program.md").read_text("utf-8")
+    page = (ROOT / "docs/guides/bots.md").read_text("utf-8")
     section = page.split("## Coming from ccxt")[1].split("\n## ")[0]
     calls = re.findall(r"`(await )?(peer\.[^`]+)`", section)
     assert calls
     names = {"gb": gb, "symbol": "KWH", "side": "buy", "price": 2, "amount": 1, "remaining": 1}
     async with gb.open_peers(GENESIS, 1, witnesses=1) as (peer,):
         result = await peer.place(gb.LimitOrder("KWH", "buy", price=1, quantity=3))
-        names |= {"peer": peer, "id": result.receipt.order_id, "ids": [result.receipt.order_id]}
-        names["receipt"] = result.receipt
+        names |= {"peer": peer, "id": result.receipt.order_id, "receipt": result.receipt}
         for is_awaited, call in calls:
             value = eval(call, names)
             if is_awaited:
@@ -163,7 +162,7 @@ async def test_only_funds_keep_a_limit_when_a_late_order_undoes_a_cancel(side, f
 # ---------------------------------------------------------------- under generated faults
 
 EXAMPLES = 300
-TRADING_GUIDE = "docs/guides/trading_program.md"
+TRADING_GUIDE = "docs/guides/bots.md"
 FINALITY_GUIDE = "docs/guides/testing_finality.md"
 TEA = gb.Genesis("taught", [gb.Market("TEA")])
 MEMBERS = {name: gb.Keypair.generate().peer_id for name in ("ann", "bob")}
