@@ -41,7 +41,7 @@ def example(name, file, **arguments):
 
 
 def app_of_the_readme():
-    return printed("README.md", "gb.TlsTransport", side="buy").main
+    return printed("README.md", "gb.TlsTransport", side="buy", symbol="TEA").main
 
 
 def market_maker():

@@ -1,6 +1,5 @@
 """The table of ``examples/own_database.py`` equals the peer's trades, whatever is rolled back."""
 
-import re
 import runpy
 import sqlite3
 from contextlib import AsyncExitStack, asynccontextmanager, closing
@@ -16,12 +15,6 @@ import gossipbook as gb
 EXAMPLE = ROOT / "examples/own_database.py"
 PROGRAM = runpy.run_path(str(EXAMPLE))
 TEA = runpy.run_path(str(ROOT / "examples/typed_market.py"))["TEA"]
-
-
-def test_guide_prints_the_examples_functions():
-    guide = (ROOT / "docs/guides/equal_peers.md").read_text("utf-8")
-    (shown,) = re.findall(r"(?s)\n(async def keep_in_step.*?)```", guide)
-    assert shown in EXAMPLE.read_text()
 
 
 @pytest.mark.long

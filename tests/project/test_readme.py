@@ -1,6 +1,7 @@
 """The README's examples run, the test of convergence finds bugs, and `make` has its targets."""
 
 import re
+import shlex
 import socket
 import time
 from pathlib import Path
@@ -12,7 +13,7 @@ from support.edits import plant
 from support.library_bugs import CONVERGENCE_BUGS
 from support.plain_market import Terminals, lose_store, with_free_ports
 from support.programs import run_python
-from support.prompts import dialogues_in, expect
+from support.prompts import dialogues_in
 from support.readme_reader import Reader
 
 import gossipbook as gb
@@ -28,26 +29,25 @@ THOROUGH_EXAMPLES = int(re.findall(r"For a thorough test, run (\d+)", GUIDE)[0])
 
 @pytest.mark.long
 def test_commands_work_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
-    reader = Reader(tmp_path)
-    reader.run(command('pip install ".[cli]"'))
+    reader = installed_reader(tmp_path)
+    reader.enter(command("mkdir"))
+    assert not [*reader.folder.iterdir()]
     reader.save("app.py", APP)
     trade_in_three_terminals(reader)
 
     reader.save("test_app.py", APP_TEST)
-    reader.run(command('pip install ".[testing]"'))
-    assert "1 passed" in reader.run(command("pytest"))
+    assert "1 passed" in reader.run(command("python -m pytest"))
     reader.save("app.py", APP.replace("client_id=1, ", ""))
-    assert "THE INVARIANT FAILS" in reader.run(command("pytest"), status=1)
+    assert "THE INVARIANT FAILS" in reader.run(command("python -m pytest"), status=1)
 
-    assert len([*reader.checkout.glob("*.key")]) == 3
-    untracked = reader.files_that_git_would_add()
-    assert {name for name in untracked if not name.endswith(".out")} == {"app.py", "test_app.py"}
+    assert len([*reader.folder.glob("*.key")]) == 3
+    assert reader.files_that_git_would_add() == set()
 
 
 @pytest.mark.long
 @pytest.mark.release
 def test_experiment_works_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
-    reader = Reader(tmp_path)
+    reader = installed_reader(tmp_path)
     reader.run(command('pip install ".[experiments]"'))
     reader.run(command("python -m bench"))
     assert (reader.checkout / "bench/results/convergence-partition.png").exists()
@@ -58,7 +58,7 @@ def test_experiment_works_as_pasted_in_a_fresh_checkout(tmp_path: Path) -> None:
 def test_app_prints_one_line_for_a_busy_port(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = f"127.0.0.1:{busy.getsockname()[1]}"
-        done = run_python("-c", APP, "ann", "sell", address, cwd=tmp_path)
+        done = run_python("-c", APP, "ann", "sell", "TEA", address, cwd=tmp_path)
     (line,) = done.stderr.splitlines()
     assert address in line and done.returncode == 1
 
@@ -68,11 +68,11 @@ def test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     commands = with_free_ports(
-        "ann sell 127.0.0.1:7001 127.0.0.1:7002\nbob buy 127.0.0.1:7002 127.0.0.1:7001"
+        "ann sell TEA 127.0.0.1:7001 127.0.0.1:7002\nbob buy TEA 127.0.0.1:7002 127.0.0.1:7001"
     ).splitlines()
     expected = {
-        "ann": "quantity -3, cash 150 (bought 0, sold 3)",
-        "bob": "quantity 3, cash -150 (bought 3, sold 0)",
+        "ann": "quantity -3, cash 150 (bought 0, sold 3) ['job-17']",
+        "bob": "quantity 3, cash -150 (bought 3, sold 0) ['job-17']",
     }
     # A background job would ignore Ctrl-C.
     prelude = "import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
@@ -157,21 +157,36 @@ def command(beginning: str) -> str:
     return found
 
 
+def installed_reader(folder: Path) -> Reader:
+    reader = Reader(folder)
+    reader.run(command("python3 -m venv"))
+    reader.enter(command(". .venv"))
+    reader.run(command('pip install ".[cli'))
+    return reader
+
+
 def trade_in_three_terminals(reader: Reader) -> None:
-    lines = dict(re.findall(r"(?m)^    (\w+)\$ (.*)", with_free_ports(README)))
-    (bid,) = re.findall(r"Ann types `(.*?)`", README)
+    lines = re.findall(r"(?m)^    ((?:gossipbook peer|python app\.py) .*)", with_free_ports(README))
+    starts = {words[2]: words for words in map(shlex.split, lines)}
+    typed = dict(re.findall(r"(\w+) types `(.*?)`", README))
     ((offer, sold),) = dialogues_in(README)[0]
     (position,) = re.findall(r"(?m)^    (quantity .*)", README)
-    with Terminals(reader.checkout) as terminals:
+    with Terminals(reader.folder) as terminals:
         for name in "ann", "bob":
-            terminals.open(name, lines[name].split(), reader.environment)
+            terminals.open(name, starts[name], reader.environment)
             terminals.type(name, "wait caught-up")
-        terminals.type("ann", bid)
+        terminals.type("ann", typed["Ann"])
         terminals.type("bob", "wait entries 1")
-        expect(terminals, "bob", offer, sold)
-        terminals.open("cat", lines["cat"].split(), reader.environment)
+        terminals.type("bob", offer)
+        terminals.type("bob", "fills")
+        for line in *sold, "tentative":
+            for part in re.split(r"\([0-9a-f]{8}\)", line):  # a key differs from run to run
+                terminals.wait_for_text("bob", part)
+        terminals.open("cat", starts["cat"], reader.environment)
+        terminals.type("bob", "wait entries 3")
+        terminals.type("bob", typed["Bob"])
         terminals.wait_for_text("cat", position)
-        expect(terminals, "bob", "fills", ["tentative"])
+        terminals.wait_for_text("bob", '(ref "job-17")')
 
 
 def run_convergence_test(

@@ -180,7 +180,7 @@ def case(load):
 
 @case
 def app_of_the_readme():
-    page = printed("README.md", "gb.TlsTransport", side="buy")
+    page = printed("README.md", "gb.TlsTransport", side="buy", symbol="TEA")
 
     def orders_once(peers):
         authors = [command.command_id.author for command in peers[0].commands("TEA")]

@@ -1,7 +1,7 @@
-"""A reader of the README, who stands in a fresh checkout with a new virtual environment."""
+"""A reader of the README, who begins in a fresh checkout, with nothing but Python."""
 
+import json
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -10,6 +10,8 @@ from pathlib import Path
 from support.installed import PINNED
 from support.programs import ROOT
 
+SHOW_SHELL = "import json, os; print(json.dumps([os.getcwd(), dict(os.environ)]))"
+
 
 class Reader:
     """Pastes commands as they are printed. Nothing of the tests' own environment is importable."""
@@ -17,18 +19,20 @@ class Reader:
     def __init__(self, folder: Path) -> None:
         self.checkout = folder / "gossipbook"
         _copy_checkout(self.checkout)
-        subprocess.run([sys.executable, "-m", "venv", self.checkout / ".venv"], check=True)
+        self.folder = self.checkout
+        """The shell's current folder."""
         self.environment = PINNED | {
-            "PATH": os.pathsep.join([str(self.checkout / ".venv/bin"), os.defpath]),
+            "PATH": os.pathsep.join([os.path.dirname(sys.executable), os.defpath]),
             # A reader is not in CI, where Hypothesis would choose another profile.
             "PYTEST_ADDOPTS": "--hypothesis-profile=default --hypothesis-seed=0",
         }
 
     def run(self, command: str, *, status: int = 0) -> str:
-        """Run a command to its end, check its exit status, and return its output."""
+        """Run a command in a shell, check its exit status, and return its output."""
         done = subprocess.run(
-            shlex.split(command),
-            cwd=self.checkout,
+            command,
+            shell=True,
+            cwd=self.folder,
             env=self.environment,
             capture_output=True,
             text=True,
@@ -37,11 +41,18 @@ class Reader:
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout
 
+    def enter(self, command: str) -> None:
+        """Run a command that changes the shell's folder or variables, and keep those."""
+        shown = self.run(f"{command} && python3 -c '{SHOW_SHELL}'")
+        folder, self.environment = json.loads(shown)
+        self.folder = Path(folder)
+
     def save(self, name: str, text: str) -> None:
-        (self.checkout / name).write_text(text)
+        (self.folder / name).write_text(text)
 
     def files_that_git_would_add(self) -> set[str]:
-        return {*self.run("git ls-files --others --exclude-standard").splitlines()}
+        listing = ["git", "ls-files", "--others", "--exclude-standard"]
+        return {*subprocess.check_output(listing, cwd=self.checkout, text=True).splitlines()}
 
 
 def _copy_checkout(copy: Path) -> None:
