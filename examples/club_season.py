@@ -6,7 +6,7 @@
 Each week has a patient market, in which an order counts however late it reaches the host, until she
 halts it. Members order at home, with nobody else online. On Friday evening they meet, and Ann, the
 host, halts the week's market and announces its result. During the season two members join, one gets
-more funds, and one is removed. docs/guides/offline_members.md explains the rules.
+more funds, and one is removed. docs/guides/hosting.md explains the rules.
 
 Each laptop is a member's folder with default settings, and links over TLS on loopback. Only the
 time is virtual. Its 300 starts of a peer take a minute or two.

@@ -4,7 +4,7 @@
     python examples/four_witnesses.py ann    # likewise bob, cat and dan, and later eve
 
 Each places random orders until the file market/pause exists. Kill any of them, and repeat its
-command. See "Four witnesses" in docs/guides/adding_witnesses.md.
+command. See "Four witnesses in Python" in docs/guides/witnesses.md.
 """
 
 import random

@@ -260,7 +260,7 @@ class Causes:
             text = (
                 f"the history of {short(self._peer.peer_id)} takes about {size_bytes / 1e9:.1f} GB "
                 f"of memory, and grows with every order: {self._HISTORY_REMEDY} with `gossipbook "
-                "continue` (docs/guides/adding_witnesses.md)"
+                "continue` (docs/guides/witnesses.md)"
             )
             yield Cause("large history", text, patience_s=0, quiet_s=math.inf)
 

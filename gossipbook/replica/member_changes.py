@@ -41,6 +41,10 @@ class Replace(Requestable):
 
     The new key inherits the old key's funds, even if the old key has forked its log. A witness that
     has forked is no longer a witness: ``Admit`` its new key as a witness afterwards.
+
+    A new key that already has individual funds, a balance or open orders keeps those as well. If a
+    quorum removes the old key at the same time, the new key can get the funds without becoming a
+    member: check ``Peer.membership``, and ``Admit`` the key if it is missing.
     """
 
     old: PeerId

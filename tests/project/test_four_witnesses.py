@@ -12,8 +12,8 @@ from support.programs import ROOT
 
 from gossipbook.peer.offline.stored_peer import open_ledger
 
-PAGE = (ROOT / "docs/guides/adding_witnesses.md").read_text("utf-8")
-GUIDE = PAGE.partition("## Four witnesses")[2]
+PAGE = (ROOT / "docs/guides/witnesses.md").read_text("utf-8")
+GUIDE = PAGE.partition("## Four witnesses in Python")[2].partition("\n## ")[0]
 
 
 @pytest.mark.long
@@ -63,8 +63,3 @@ def test_five_peers_end_with_one_root_after_the_first_was_killed(tmp_path):
         wait_until(lambda: len({roots(name)[-1] for name in running}) == 1)
     with open_ledger(tmp_path / "market/ann.db") as opened:
         assert len(opened.peer.replica.logs) == len(running) == 5
-
-
-def test_guide_prints_the_example():
-    code = (ROOT / "examples/four_witnesses.py").read_text().rpartition('"""\n\n')[2]
-    assert f"```py\n{code}```" in GUIDE

@@ -17,7 +17,7 @@ import gossipbook as gb
 from gossipbook.peer.offline.stored_peer import open_ledger
 
 EXAMPLE = ROOT / "examples/typed_market.py"
-NAMES = "final_trades.md", "guides/equal_peers.md", "guides/adding_witnesses.md"
+NAMES = "final_trades.md", "guides/equal_peers.md", "guides/witnesses.md"
 PAGES = [ROOT / "docs" / name for name in NAMES]
 SECTIONS = dict(
     section.split("\n", 1) for page in PAGES for section in page.read_text("utf-8").split("\n## ")
@@ -198,17 +198,18 @@ async def test_calls_that_the_guide_lists_need_witnesses():
             "place": lambda: peer.place(order),
             "wait_until_final": lambda: peer.wait_until_final(receipt),
             "ledger": lambda: peer.ledger("TEA"),
+            "final_fills": peer.final_fills,
             "bill": lambda: peer.bill("TEA"),
             "exposure": lambda: peer.exposure("TEA"),
-            "subscribe": lambda: peer.subscribe("TEA", final=True).__aenter__(),
-            "fills": lambda: peer.fills("TEA", since=0),
             "wait_until_closed": lambda: peer.wait_until_closed("TEA"),
             "approve": lambda: peer.approve(gb.ListMarket(gb.Market("JAM"))),
             "withdraw_approvals": lambda: peer.withdraw_approvals("JAM"),
             "wait_until_listed": lambda: peer.wait_until_listed("JAM"),
+            "subscribe": lambda: peer.subscribe("TEA", final=True).__aenter__(),
+            "fills": lambda: peer.fills("TEA", since=0),
         }
-        first_column = re.findall(r"(?m)^\|(.*?)\|", SECTIONS["Calls that need witnesses"])
-        assert re.findall(r"`(\w+)`", "".join(first_column)) == list(calls)
+        listed = re.findall(r"`([a-z_]+)`", SECTIONS["Calls that need witnesses"])
+        assert listed == list(calls)
         for call in calls.values():
             with pytest.raises(gb.NoFinality):
                 await call()

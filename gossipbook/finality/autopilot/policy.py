@@ -43,6 +43,17 @@ nothing has happened after a *turn* of one second, the next witness may propose.
 witnesses shrink only after each has had its turn to promote. The turns to demote begin with the
 witness that has been seated for the longest, and a sole witness backs off before it yields to the
 same standby again (``ranking.py``).
+
+The policy cannot prevent these stalls, each of which lasts until the needed witness is back:
+
+- Half or more of the witnesses vanish at once. Between one seat and three there are two for a few
+  seconds, so a single crash or full disk is enough then.
+- The members lose contact one after another, as when lids close. The seats shrink to whoever is
+  left, and the others need that peer even if they are more.
+- A sole witness stops while no other volunteer is fit (``fitness.py``), or its handover outlasts
+  the stop. That happens if round trips take seconds, or half a second while two witnesses stop.
+- A sole witness crashes in the instant of taking over. One other member must then return too, and
+  confirm its log.
 """
 
 from collections.abc import Iterator, Mapping

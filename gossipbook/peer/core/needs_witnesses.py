@@ -8,7 +8,7 @@ _NOT_FINAL = (
 ).format
 GET_A_HOST = (
     "continue_network (`gossipbook continue`) moves the books into a new network whose host "
-    "can change members and markets, and need not stay online (docs/guides/offline_members.md)"
+    "can change members and markets, and need not stay online (docs/guides/hosting.md)"
 )
 _FIXED = f"its members and markets are fixed; {GET_A_HOST}"
 NEEDS_NO_INVITATION = (

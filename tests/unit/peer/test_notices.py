@@ -251,4 +251,4 @@ async def test_large_unpruned_history_is_reported_once(witnesses, remedies, monk
                 await trio.sleep(45)
                 lines = [line for line in stderr.getvalue().splitlines() if "GB of memory" in line]
                 for line, remedy in zip(lines, expected, strict=True):
-                    assert remedy in line and "docs/guides/adding_witnesses.md" in line
+                    assert remedy in line and "docs/guides/witnesses.md" in line

@@ -136,7 +136,7 @@ async def test_continuation_that_would_undo_patience_or_a_close_is_refused(
 
 
 def test_equal_peers_get_a_host_and_then_order_alone_from_folders(tmp_path):
-    """The steps of docs/guides/offline_members.md."""
+    """The steps of "Giving equal peers a host" in docs/guides/hosting.md."""
     club = Club(tmp_path, hosted().changed(witnesses=[]))
 
     async def story():
