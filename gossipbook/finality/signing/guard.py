@@ -212,8 +212,9 @@ class ForkGuard(SigningGuard):
                 f"it: {details}. Keep the key and the store. Another peer must supply any missing "
                 "entries: start the peers that this one was last linked to, and pass their "
                 "addresses to --join. If only a folder's watermark records them, and they reached "
-                "nobody, start once with --accept-loss (accept_loss=True). If no other peer is "
-                "left, run `gossipbook continue`"
+                "nobody, start once with --accept-loss (accept_loss=True). Check first that all "
+                "members are linked to this peer, or else that a new order of each becomes final. "
+                "If no other peer is left, run `gossipbook continue`"
             )
         sealed = self._replica.sealed
         has_history = sealed.number > self._replica.genesis.first_seal

@@ -15,6 +15,7 @@ PATIENCE_S = 30.0
 RESUME_S = 300.0
 NOT_A_MEMBER = re.compile("is not a member|as a non-member")
 IF_LATEST_COPY = re.compile(r"start once with (?P<option>alone|accept_loss)=True")
+OR_ALL_TRADE = "or else that a new order of each becomes final"
 WITNESS_REFUSED = "keeps refusing this sole witness"
 
 
@@ -167,7 +168,7 @@ class Users:
             await self._restart(machine, "it cannot verify the other chain", deleting="store")
         elif "run `gossipbook continue`" in said and is_stuck and is_last_peer:
             await market.continue_network(machine)
-        elif "reached nobody" in said and is_stuck and self._have_answered(process, others):
+        elif "reached nobody" in said and is_stuck and self._have_answered(process, others, said):
             await self._accept_loss(machine, "its last entries reached nobody")
         elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")
@@ -187,7 +188,7 @@ class Users:
 
     def _bans_other_chain(self, process):
         """Return whether a member has refused the seals of a sole witness that took office on
-        another chain. No message has the remedy for that, but the reference does.
+        another chain. No message has the remedy for that, but the manual does.
         """
         peer = process.peer
         return peer.running.statistics.refused_messages and any(
@@ -223,12 +224,13 @@ class Users:
         keys = {self._market.key_of(name) for name in names}
         return keys & {*process.peer.membership.members} <= {*process.peer.peers()}
 
-    def _have_answered(self, process, names):
-        """Return whether these have linked, or else have all traded. Guests behind routers cannot
-        link to each other, but pass on what they hold.
+    def _have_answered(self, process, names, said):
+        """Return whether these have linked, or else have all traded, if the advice allows that.
+        Guests behind routers cannot link to each other, but pass on what they hold.
         """
         served = {other.machine.member for other in self._served if other.is_running}
-        return self._have_linked(process, names) or served.issuperset(names)
+        have_traded = OR_ALL_TRADE in said and served.issuperset(names)
+        return self._have_linked(process, names) or have_traded
 
     def _awaits_only_leavers(self, process):
         """Return whether all the members that a process awaits have left for good."""
