@@ -1,5 +1,5 @@
 """The one loss that a fault schedule may cause: a sole witness loses its store, and contradicts a
-seal that only absent members hold (``docs/reference/recovery.md``, "What can still be lost").
+seal that only absent members hold (``docs/operations/recovery.md``, "What can still be lost").
 """
 
 from types import SimpleNamespace

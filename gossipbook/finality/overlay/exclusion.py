@@ -26,7 +26,7 @@ up, and a slow dial to another peer can succeed.
 WITNESS_REFUSED = (
     "the peer at {address} keeps refusing this sole witness as a non-member. It is out of date, or "
     "the market has split in a recovery. Pause trading until you know which: see "
-    "docs/reference/recovery.md#a-sole-witness-is-refused"
+    "docs/operations/recovery.md#a-sole-witness-is-refused"
 )
 
 

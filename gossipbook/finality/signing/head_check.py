@@ -60,7 +60,7 @@ from gossipbook.log.ids import GENERATION_NUMBERS, is_further_log, key_of_log, n
 CLAIM_TRIPS = 4
 """The number of round trips that are added to the timeout of a claim."""
 
-STOPPED_RECOVERY = "docs/reference/recovery.md#a-recovery-that-is-stopped"
+STOPPED_RECOVERY = "docs/operations/recovery.md#a-recovery-that-is-stopped"
 
 UNCHECKED = (
     "no member has answered, so this former sole witness trusts its unchanged folder, and "

@@ -1,4 +1,26 @@
-"""Unproven claims: limits how long another peer's claim without signed data can delay us."""
+"""Unproven claims: limits how long another peer's claim without signed data can delay us.
+
+A peer often waits for what others claim to hold, and a claim may be false. Each module has the
+exact rule of its wait. A Byzantine peer can add roughly this much::
+
+    what waits                     added time                            module
+    the first entry after a start  20 s; half of the links can block it  first_link.py
+    the same, with witnesses       35 s; half of the links can block it  head_check.py
+    a lost store, if open to all   none, but it can cut the wait to 3 s  redial_wait.py
+    a stop                         8 s                                   departure.py
+    catching up                    5 s per link, more while it delivers  catch_up.py
+    fetching a log                 2 to 8 s per claim                    fetching.py
+    state sync                     10 to 16 s per request                state_sync.py
+    a recovering witness's votes   any, by withholding a needed report;  vote_recovery.py
+                                   20 s if the quorum is unanimous       seal_claims.py
+    a sole witness's seals         30 s after an absence, otherwise 3 s  absence.py
+    its unchanged folder           3 s per key, 12 s in all for votes    sole_witness.py
+    a roll call                    20 s, or any time by staying away     roll_call.py
+
+In an open network, each fresh key gains the time of a link again. Without witnesses, a wait that is
+fooled voids nothing. With them, no wait protects a key if no honest peer that answers has its
+newest entries.
+"""
 
 from gossipbook.identity import PeerId
 

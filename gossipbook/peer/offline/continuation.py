@@ -100,6 +100,11 @@ def continue_network(
     Start this peer first, because the other peers fetch the state from it. The other peers start
     with the new network file and their existing stores.
 
+    Without witnesses, if the store's peer was killed or last ran an older release, first run it for
+    a second, so that it stores the trades that it shows. A witness whose store is an unrecovered
+    backup opens the next network with a ``Keypair`` instead of its key's path, until the first
+    trade is final. Otherwise it waits for votes that nobody has yet.
+
     Raises UsageError if the terms or last words are insufficient; the message states what is
     missing. Raises StoreError if the store cannot be read or written. Repeating the call, even
     after a crash, creates the same network.

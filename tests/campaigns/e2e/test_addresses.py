@@ -1,4 +1,4 @@
-"""Real processes whose addresses change, and the recipes of docs/guides/networks.md.
+"""Real processes whose addresses change, and the recipes of docs/operations/running.md.
 
 Every machine is a network namespace without a route out.
 """

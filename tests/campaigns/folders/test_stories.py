@@ -106,6 +106,6 @@ def test_short_stories_have_every_step_and_can_be_replayed():
 
 
 def test_recovery_page_states_each_exception():
-    text = (ROOT / "docs/reference/recovery.md").read_text("utf-8")
+    text = (ROOT / "docs/operations/recovery.md").read_text("utf-8")
     lines = takewhile(bool, text[text.index("| exception |") :].splitlines()[2:])
     assert [re.split(r" ?\| ", line)[1] for line in lines] == [*EXCEPTIONS, ALL_LOST]
