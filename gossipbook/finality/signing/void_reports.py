@@ -2,8 +2,9 @@
 
 A peer stores its own lost entries at once, and emits ``CommandsVoided``. An author may have lost
 such entries with its store, so the peers that have held them send them back. That is best effort:
-it needs a direct link, and those peers keep them only in memory. It also fails once the other copy's
-later history is pruned. An order can then vanish without a report, and its receipt pass for final.
+it needs a direct link, and those peers keep them only in memory. It also fails once the other
+copy's later history is pruned. An order can then vanish without a report, and its saved receipt can
+pass for final.
 
 Both copies have used the same numbers, so a void order's id can name another order. ``Peer.order``
 then shows that one, and a cancel reaches it. A receipt tells the two apart.
