@@ -1,4 +1,9 @@
-"""The functions of the studies in docs/guides/experiments.md, of which study.py is the first."""
+"""The functions of the studies in docs/guides/experiments.md, of which study.py is the first.
+
+`one` and `spread` measure the residue of a push without repair, in this scenario:
+
+    {"peers": 16, "push": one, "repair": False, "play": spread, "seeds": 20}
+"""
 
 import gossipbook as gb
 from gossipbook.randomness import SeededRandom

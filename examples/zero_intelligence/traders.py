@@ -4,9 +4,14 @@ Each trader has four units to buy or sell, one at a time, and a limit for each: 
 or a seller's cost. A *constrained* trader never quotes beyond its limit. That alone is commonly
 reported to realize 97 to 100 % of the possible gains from trade, the market's *efficiency*.
 
-study.toml measures `trader`, test_traders.py property-tests it, and this file deploys it:
+study.toml measures `trader`, test_traders.py property-tests it, and this file deploys it. The last
+argument is the trader's index: even ones buy, and odd ones sell. Use three terminals:
 
-    python traders.py INVITATION bob 0
+    ann$ gossipbook start --as ann --market UNIT
+    bob$ python traders.py INVITATION bob 0
+    eve$ python traders.py INVITATION eve 1
+
+When Ann types `halt UNIT`, each trader prints its profit.
 """
 
 import argparse

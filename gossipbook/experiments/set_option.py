@@ -2,6 +2,9 @@
 
 No later check knows the type of a parameter or of an event's argument, and the text "off" is true.
 So the scenario's own values decide how a word is read, and unexpected text gets a warning.
+
+False may be written FALSE, no, off or 0, but a parameter's 0 beside false is the number. Quotes
+always mean text.
 """
 
 import json

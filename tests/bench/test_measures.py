@@ -1,6 +1,7 @@
 """The manual defines every measure, setting, event and watcher."""
 
 import inspect
+import re
 
 from gossipbook.experiments.measures import MEASURES
 from gossipbook.experiments.scenario import ROOT, known_settings
@@ -20,9 +21,14 @@ def test_reference_names_every_setting_event_and_watcher() -> None:
     assert [name for name in names if f"`{name}`" not in REFERENCE] == []
 
 
-def test_readme_lists_each_measure_with_its_label_and_unit() -> None:
-    lines = REFERENCE.partition("\n## Measures\n")[2].splitlines()
-    lines += (ROOT / "bench" / "README.md").read_text(encoding="utf-8").splitlines()
+def test_each_measure_is_defined_in_the_reference_or_with_its_caption_in_the_readme() -> None:
+    lines = (ROOT / "bench" / "README.md").read_text(encoding="utf-8").splitlines()
     rows = [line.split("|") for line in lines if line.startswith("| `")]
-    listed = [(row[1].strip(" `"), (row[2].strip(), row[3].strip())) for row in rows]
-    assert sorted(listed) == sorted(MEASURES.items())
+    captions = [(row[1].strip(" `"), (row[2].strip(), row[3].strip())) for row in rows]
+    assert [name for name, caption in captions if MEASURES.get(name) != caption] == []
+
+    # A row of the reference ends with the names of its measures, and then their definition.
+    tables = REFERENCE.partition("\n## Measures\n")[2].splitlines()
+    cells = [line.split("|")[-3] for line in tables if line.startswith("| ")]
+    defined = re.findall(r"`(\w+)`", "".join(cells)) + [name for name, _ in captions]
+    assert sorted(defined) == sorted(MEASURES)

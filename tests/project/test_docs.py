@@ -25,7 +25,7 @@ PAGES = sorted(
     if "_build" not in page.relative_to(DOCS).parts
 )
 PAGES_WITH_CODE = [page for page in PAGES if "```python\n" in (DOCS / page).read_text()]
-SLOW_PAGES = "guides/protocols.md", "guides/testing_finality.md"
+SLOW_PAGES = ("guides/protocols.md",)
 PAGES_RUN_IN_CI = [page for page in PAGES_WITH_CODE if page not in SLOW_PAGES]
 SCRIPTS = ["guides/protocols.md"]
 """The pages whose code runs as a script. A study's processes would import a module again."""

@@ -3,7 +3,6 @@
 import json
 import shutil
 import subprocess
-import tomllib
 
 import pytest
 import trio
@@ -72,14 +71,6 @@ def test_installed_traders_are_measured_without_hypothesis(python, tmp_path):
     rows = [json.loads(line) for line in stored.splitlines()]
     assert [row["case"] for row in rows] == ["connected", "split for 4 of 6 s"]
     assert all(0 < row["efficiency"] <= 100 for row in rows)
-
-
-def test_guide_shows_the_settings_of_the_traders_study():
-    guide = (ROOT / "docs/guides/testing_finality.md").read_text(encoding="utf-8")
-    section = guide.split("## One program, three uses")[1]
-    shown = tomllib.loads(section.split("```toml\n")[1].split("```")[0])
-    study = tomllib.loads((ROOT / "examples/zero_intelligence/study.toml").read_text())
-    assert shown == {key: study[key] for key in study.keys() - {"about", "small", "show"}}
 
 
 @pytest.mark.long

@@ -163,7 +163,6 @@ async def test_only_funds_keep_a_limit_when_a_late_order_undoes_a_cancel(side, f
 
 EXAMPLES = 300
 TRADING_GUIDE = "docs/guides/bots.md"
-FINALITY_GUIDE = "docs/guides/testing_finality.md"
 TEA = gb.Genesis("taught", [gb.Market("TEA")])
 MEMBERS = {name: gb.Keypair.generate().peer_id for name in ("ann", "bob")}
 BOT = 1
@@ -205,7 +204,7 @@ def seller_with_funds_of_the_testing_guide():
 
 @case
 def bot_of_the_testing_guide_beside_three_readers():
-    page = printed(FINALITY_GUIDE, "def bot", "def ledger_within_limit")
+    page = printed("examples/final_bot/test_final.py")
     lines, bids, asks = [], {}, {}
     keeper = printed("examples/position_keeper.py", print=lines.append)
     ladder, treasurer = printed("examples/live_ladder.py"), printed("examples/settlement.py")
@@ -416,7 +415,7 @@ def trade_of_the_experiments_guide():
 
 @case
 def trade_that_waits_for_finality():
-    page = printed(FINALITY_GUIDE, "def trade", gb=gb, trio=trio)
+    page = printed("docs/guides/experiments.md", "peer.place", gb=gb, trio=trio)
     bot = partial(page.trade, side="buy")
     distant = partial(replace, link=gb.Link(latency=(0.05, 0.15)))  # only latency limits this bot
     return network(TEA, peers=2).map(distant), player(TEA, bot, check=have_one_root, grace=0.2)

@@ -67,7 +67,7 @@ CASES = {
         Case("first.depth(", CONVERGE, CONVERGENCE_BUGS["undo_forgets_volume"]),
         Case("bids[0].price <", "TestNeverCrossed().runTest()", MISSES_A_TRADE),
     ],
-    "docs/guides/testing_finality.md": [
+    "examples/final_bot/test_final.py": [
         Case("quantity <= 2", "test_bot_stays_within_its_limit()", OVERBUYS),
         Case(
             "held <= 2",

@@ -25,6 +25,9 @@ there. It is incomplete in three cases:
 - Orders are still being delivered in the second half of those 10 s.
 - The user's gossiper or event raises an exception while the cluster runs on after ``measures``.
 - ``measures`` ends the count before the last delivery.
+
+A peer that joins or loses its store fetches older orders. Each is a delivery too, and a cheap one,
+so such events make a protocol look cheaper.
 """
 
 from collections import Counter
