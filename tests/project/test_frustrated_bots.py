@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 import trio
-from project.test_taught_bots import FINALITY_GUIDE, TRADING_GUIDE, make_market, printed
+from project.test_taught_bots import TRADING_GUIDE, make_market, printed
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -54,13 +54,13 @@ def student():
 
 BOTS = {
     "readme's app": Bot(app_of_the_readme, "TEA", 1, limit=3),
-    "testing guide": Bot(taught("bot", FINALITY_GUIDE, "def bot"), "TEA", 3, limit=2),
+    "testing guide": Bot(example("bot", "final_bot/test_final"), "TEA", 3, limit=2),
     "plain buyer": Bot(taught("buyer", "docs/guides/testing.md", "def buyer"), "TEA", 3, limit=3),
     "buy": Bot(taught("buy", TRADING_GUIDE, "def buy("), "KWH", 1, limit=3),
     "cheap offers": Bot(taught("buy_cheap_offers", TRADING_GUIDE, "def buy_cheap"), "KWH", 3),
     "quote": Bot(taught("quote", TRADING_GUIDE, "def quote"), "KWH", 2),
     "rounds": Bot(taught("buy", "docs/guides/markets.md", "def two_rounds", mug="MUG"), "MUG", 1),
-    "shop": Bot(taught("trade", FINALITY_GUIDE, "def trade", side="buy"), "TEA", 3),
+    "shop": Bot(taught("trade", "docs/guides/experiments.md", "peer.place", side="buy"), "TEA", 3),
     "plain market": Bot(example("main", "plain_market"), "TEA", 10),
     "four witnesses": Bot(example("trade", "four_witnesses"), "TEA", 7),
     "own invariant": Bot(example("bot", "own_invariant"), "TEA", 3),
