@@ -26,6 +26,12 @@ STEPS: list[Step] = [
         "TradeWithProgram(counterparty=1, nth=5, optional=True)",
         "add `optional=True` to",
     ),
+    Step(
+        "docs/guides/experiments.md",
+        "0.062 s, 97% interval 0.060 to 0.079\nideas:flood: 0.054 s, 97% interval 0.048 to 0.060",
+        "0.063 s, 97% interval 0.054 to 0.070\nideas:flood: 0.056 s, 97% interval 0.050 to 0.068",
+        "record expected outputs anew",
+    ),
 ]
 
 MOVED: dict[str, str] = {}
@@ -195,10 +201,11 @@ PROGRAMS = [
         "test_comparison_prints_a_line_for_each_protocol",
         has_soak_tests=True,
     ),
-    example(
+    Program(
         "study/study.py",
+        ("examples/study/study.py", "docs/guides/experiments.md"),
         "project/test_study.py",
-        "test_installed_study_has_the_same_results_when_resumed_and_on_dask",
+        ("test_installed_study_has_the_same_results_when_resumed_and_on_dask",),
         has_soak_tests=True,
     ),
     example(
