@@ -60,7 +60,9 @@ BOTS = {
     "cheap offers": Bot(taught("buy_cheap_offers", TRADING_GUIDE, "def buy_cheap"), "KWH", 3),
     "quote": Bot(taught("quote", TRADING_GUIDE, "def quote"), "KWH", 2),
     "rounds": Bot(taught("buy", "docs/guides/markets.md", "def two_rounds", mug="MUG"), "MUG", 1),
-    "shop": Bot(taught("trade", "docs/guides/experiments.md", "peer.place", side="buy"), "TEA", 3),
+    "shop": Bot(
+        taught("trade_and_wait", "docs/guides/experiments.md", "peer.place", side="buy"), "TEA", 3
+    ),
     "plain market": Bot(example("main", "plain_market"), "TEA", 10),
     "four witnesses": Bot(example("trade", "four_witnesses"), "TEA", 7),
     "own invariant": Bot(example("bot", "own_invariant"), "TEA", 3),

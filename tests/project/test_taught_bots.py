@@ -416,7 +416,7 @@ def trade_of_the_experiments_guide():
 @case
 def trade_that_waits_for_finality():
     page = printed("docs/guides/experiments.md", "peer.place", gb=gb, trio=trio)
-    bot = partial(page.trade, side="buy")
+    bot = partial(page.trade_and_wait, side="buy")
     distant = partial(replace, link=gb.Link(latency=(0.05, 0.15)))  # only latency limits this bot
     return network(TEA, peers=2).map(distant), player(TEA, bot, check=have_one_root, grace=0.2)
 
