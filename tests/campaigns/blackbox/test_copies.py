@@ -37,6 +37,25 @@ def test_only_the_offline_bids_are_void():
     assert (counts["forks"], counts["void receipts"]) == (1, 6)  # each is checked in two runs
 
 
+async def sync_state_after_a_fork(story):
+    """A copy hears of its fork, fetches a checkpoint, and is killed before the fork is sealed."""
+    for _ in range(2):
+        await story.prune()
+        await trio.sleep(2)
+    await story.kill(story.witnesses[0])
+    for bob in story.bobs:
+        await story.start(bob, alone=True)
+        await story.bid(bob)
+        await trio.sleep(4)
+        await story.kill(bob)
+
+
+def test_void_bid_is_reported_after_a_state_sync_and_a_kill():
+    """At most one of the three bids is sealed, and each of the others is checked in two runs."""
+    counts = play(sync_state_after_a_fork, ONE_WITNESS)
+    assert counts["forks"] == 1 and counts["void receipts"] in (4, 6)
+
+
 @pytest.mark.release
 def test_drawn_stories_have_forks_and_kills():
     counts = play_seed(0) + play_seed(1)
