@@ -93,13 +93,13 @@ def first_market(settings: dict[str, Any]) -> gb.Market:
 
 def load_symbols(cluster: Any, settings: dict[str, Any]) -> list[str]:
     """Return the markets in which the load can trade now."""
-    return [_nth_symbol(cluster, nth) for nth in range(_symbol_count(settings))]
+    return [_nth_symbol(cluster, settings, nth) for nth in range(_symbol_count(settings))]
 
 
 def random_symbol(cluster: Any, random: SeededRandom, settings: dict[str, Any]) -> str:
     """Return one of the ``load_symbols``. Without a choice, it leaves the generator alone."""
     count = _symbol_count(settings)
-    return _nth_symbol(cluster, random.below(count) if count > 1 else 0)
+    return _nth_symbol(cluster, settings, random.below(count) if count > 1 else 0)
 
 
 def _symbol_count(settings: dict[str, Any]) -> int:
@@ -107,11 +107,11 @@ def _symbol_count(settings: dict[str, Any]) -> int:
     return count
 
 
-def _nth_symbol(cluster: Any, nth: int) -> str:
-    market: gb.Market = cluster.genesis.markets[0]
-    if market.every:
+def _nth_symbol(cluster: Any, settings: dict[str, Any], nth: int) -> str:
+    if "family.every_s" in settings:
+        market: gb.Market = cluster.genesis.markets[0]
         return market.slot(time_at((cluster.epoch_us + cluster.now_us) // 1000), nth)
-    return f"{SYMBOL}/{nth}" if market.family else SYMBOL
+    return f"{SYMBOL}/{nth}" if "family.symbols" in settings else SYMBOL
 
 
 def random_order(random: SeededRandom, prices: int = 20, symbol: str = SYMBOL) -> gb.LimitOrder:
