@@ -10,8 +10,19 @@ from gossipbook.cli.prompt.arguments import join_arguments
 from gossipbook.cli.prompt.control_socket import exchange
 
 
-# With the option -h, click would answer a reference such as -Zh3k with the help, and exit with 0.
-@click.command(context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]})
+class AskCommand(click.Command):
+    """Takes -h for --help only before the command. If it were an option, click would answer a
+    reference such as -Zh3k with the help, and exit with 0.
+    """
+
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        return super().parse_args(context, ["--help"] if "-h" in arguments[:2] else arguments)
+
+
+@click.command(
+    cls=AskCommand,
+    context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]},
+)
 @click.argument("store", type=click.Path())
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")

@@ -69,7 +69,14 @@ async def test_reference_that_begins_with_a_dash_is_no_option_of_ask(store: Path
     async with serving(store) as peer:
         await call(store, "buy", "1", "50", "ref", "-Zh3k", "in", "BTC-USD")
         await call(store, "--", "buy", "1", "50", "ref", "--json", "in", "BTC-USD")
-        assert [order.ref for order in peer.orders()] == ["-Zh3k", "--json"]
+        await call(store, "buy", "1", "50", "ref", "-h", "in", "BTC-USD")
+        assert [order.ref for order in peer.orders()] == ["-Zh3k", "--json", "-h"]
+
+
+@pytest.mark.parametrize("arguments", [["-h"], ["me.db", "-h"]])
+def test_ask_prints_its_help_for_h_before_the_command(arguments: list[str]) -> None:
+    result = CliRunner().invoke(gossipbook, ["ask", *arguments])
+    assert result.exit_code == 0 and "Run a prompt COMMAND" in result.stdout
 
 
 @real_time
