@@ -29,6 +29,11 @@ _PREFIX_BYTES: Final = 8
 
 _CHECKSUM_BYTES: Final = 4
 
+_AFTER_LOSS: Final = (
+    "Read again without a cursor, or from a time, and compare the fills with yours. Compare their "
+    "times too, since a new trade can have the id of a lost one"
+)
+
 
 @dataclass(slots=True, kw_only=True)
 class FeedCursor:
@@ -46,7 +51,7 @@ class FeedCursor:
     @staticmethod
     def parse(given: object, genesis: Genesis) -> FeedCursor:
         """Return the place that the argument of ``final_fills`` names. Raises UsageError, and
-        HistoryForgotten if a continuation has lost trades before that place.
+        HistoryForgotten if a continuation may have lost trades before that place.
         """
         if given is None:
             return FeedCursor()
@@ -80,13 +85,18 @@ class FeedCursor:
                 f"this cursor belongs neither to {genesis.name!r} nor to a network that it "
                 "continues; keep one cursor for each network, and begin with None"
             )
-        is_previous = continues.networks[0].startswith(network_prefix)
-        if is_previous and self.seal_number > continues.final_number:
+        # New trades take the numbers of lost ones, so a cursor that has passed those would skip
+        # them. A genesis records only where the previous network has ended.
+        if self.seal_number and not continues.networks[0].startswith(network_prefix):
+            raise HistoryForgotten(
+                f"{genesis.name!r} has been continued more than once since this cursor was read, "
+                f"so it is unknown whether fills that you have read were lost. {_AFTER_LOSS}"
+            )
+        if self.seal_number > continues.final_number:
             raise HistoryForgotten(
                 f"this cursor was read at seal {self.seal_number}, but {genesis.name!r} was "
                 f"continued with a loss, from seal {continues.final_number}. Fills that you have "
-                "read may no longer exist. Read again from None or from a time, and compare the "
-                "trade ids with yours"
+                f"read may no longer exist. {_AFTER_LOSS}"
             )
 
 

@@ -178,6 +178,28 @@ async def test_cursor_crosses_a_continuation_unless_that_loses_its_seal(tmp_path
             assert refs(await host.final_fills(cursor)) == ["c", None, "d", None]
 
 
+@pytest.mark.long
+async def test_cursor_does_not_skip_a_fill_after_a_loss_and_a_second_continuation(tmp_path):
+    network, store = gb.MemoryNetwork(), tmp_path / "host.db"
+    async with open_host(network) as host:
+        async with open_member(network, store=tmp_path / "ann.db") as ann:
+            unread = (await host.final_fills()).cursor
+            await trade(host, ann, "ONE", "a")
+        await trade(host, host, "TWO", "lost")
+        old = (await host.final_fills()).cursor
+    second = gb.continue_network(tmp_path / "ann.db", tmp_path / "2.network", accept_loss=True)
+    async with open_host(network, second, store=store) as host:
+        async with open_member(network, 2, second, store=tmp_path / "ann.db"):
+            renewed = (await host.final_fills()).cursor
+        await trade(host, host, "TWO", "with the lost trade's number")
+    third = gb.continue_network(store, tmp_path / "3.network")
+    async with open_host(network, third, store=store) as host:
+        with pytest.raises(gb.HistoryForgotten, match="continued more than once"):
+            await host.final_fills(old)
+        assert refs(await host.final_fills(renewed)) == ["with the lost trade's number", None]
+        assert len(await host.final_fills(unread)) == 3
+
+
 async def test_wrong_arguments_raise_with_the_remedy():
     network = gb.MemoryNetwork()
     async with open_host(network) as host, open_member(network) as ann:
