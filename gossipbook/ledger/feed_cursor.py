@@ -3,7 +3,7 @@
 Programs store it, so its form is fixed. It is URL-safe Base64, without padding, of this item and
 a checksum::
 
-    [1, network, key, seal number, after_ms, [symbol, ...], [trade number, ...]]
+    [1, network, key, seal number, seal id, after_ms, [symbol, ...], [trade number, ...]]
 
 Markets are named by their symbols, since a continuation can reorder them.
 """
@@ -25,7 +25,7 @@ MAX_LENGTH: Final = 65_536
 """Room for the most markets, with the longest symbols."""
 
 _PREFIX_BYTES: Final = 8
-"""Of a network's id and of a key. They guard against a mix-up, and not against an attack."""
+"""Of a key, and of the id of a network or seal. They guard against a mix-up, and not an attack."""
 
 _CHECKSUM_BYTES: Final = 4
 
@@ -43,6 +43,8 @@ class FeedCursor:
     """Of the key that has read up to here; empty before the first read."""
     seal_number: int = 0
     """No trade that the cursor has passed became final after this seal."""
+    seal_prefix: bytes = b""
+    """Of that seal's id; empty at seal 0."""
     after_ms: int = 0
     """Trades that are dated earlier are skipped."""
     numbers: dict[str, int] = field(default_factory=dict)
@@ -70,11 +72,24 @@ class FeedCursor:
         """Return the cursor as the peer with this key hands it out."""
         names = genesis.network_id[:_PREFIX_BYTES], key[:_PREFIX_BYTES]
         markets = tuple(map(str.encode, self.numbers)), tuple(self.numbers.values())
-        return _text_of(encode([1, *names, self.seal_number, self.after_ms, *markets]))
+        seal = self.seal_number, self.seal_prefix
+        return _text_of(encode([1, *names, *seal, self.after_ms, *markets]))
 
     def is_for(self, keys: Iterable[PeerId]) -> bool:
         """Return whether no other key than these has read up to here."""
         return any(key.startswith(self.key_prefix) for key in keys)
+
+    def pass_seal(self, number: int, seal_id: bytes) -> None:
+        """Record that the cursor has passed trades that were final at this seal."""
+        if number > self.seal_number:
+            self.seal_number, self.seal_prefix = number, seal_id[:_PREFIX_BYTES]
+
+    def lost_seal_error(self) -> HistoryForgotten:
+        """Return the error for a network whose history does not have the cursor's seal."""
+        return HistoryForgotten(
+            f"this cursor was read at a seal {self.seal_number} that the network has lost, as with "
+            f"a sole witness's store. Fills that you have read may no longer exist. {_AFTER_LOSS}"
+        )
 
     def _require_valid_in(self, genesis: Genesis, network_prefix: bytes) -> None:
         if genesis.network_id.startswith(network_prefix):
@@ -112,13 +127,26 @@ def _decode(text: str) -> tuple[bytes, FeedCursor] | None:
     with suppress(ValueError, EncodingError):
         item = urlsafe_b64decode(text + "==")[:-_CHECKSUM_BYTES]
         match decode(item, max_size=MAX_LENGTH):
-            case [1, bytes(network), bytes(key), int(seal), int(after_ms), [*symbols], [*numbers]]:
+            case [
+                1,
+                bytes(network),
+                bytes(key),
+                int(seal),
+                bytes(seal_prefix),
+                int(after_ms),
+                [*symbols],
+                [*numbers],
+            ]:
                 has_types = {*map(type, symbols)} <= {bytes} and {*map(type, numbers)} <= {int}
                 is_in_range = len(network) == len(key) == _PREFIX_BYTES and after_ms <= MAX_START_MS
                 if has_types and is_in_range and _text_of(item) == text:
                     names = map(bytes.decode, cast(list[bytes], symbols))
                     places = dict(zip(names, cast(list[int], numbers), strict=True))
                     return network, FeedCursor(
-                        key_prefix=key, seal_number=seal, after_ms=after_ms, numbers=places
+                        key_prefix=key,
+                        seal_number=seal,
+                        seal_prefix=seal_prefix,
+                        after_ms=after_ms,
+                        numbers=places,
                     )
     return None

@@ -74,9 +74,24 @@ class FillFeed:
         )
         for reference in reading.blocks():
             reading.supply(await self._ledger.load(reference))
+        if self._has_lost_seal_of(cursor):
+            raise cursor.lost_seal_error()
         if cursor.numbers != before:
-            cursor.seal_number = max(cursor.seal_number, replica.sealed.number)
+            cursor.pass_seal(replica.sealed.number, replica.sealed.id)
         return reading
+
+    def _has_lost_seal_of(self, cursor: FeedCursor) -> bool:
+        """A sole witness that loses its store can lose final trades. New ones take their numbers,
+        so a cursor that has passed those would skip them. A pruned seal cannot be compared.
+        """
+        replica = self._replica
+        later_count = replica.sealed.number - cursor.seal_number
+        if later_count < 0:  # any other peer may only be behind
+            return replica.has_begun and self._finality.freshness.has_all_seals
+        if later_count >= len(replica.seals):
+            return False
+        seal, _ = replica.seals[-1 - later_count]
+        return not seal.id.startswith(cursor.seal_prefix)
 
     async def _until_changed(
         self, counts: dict[str, int], roster_version: int, awaited_key: PeerId | None

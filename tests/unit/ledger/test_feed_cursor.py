@@ -13,7 +13,7 @@ from gossipbook.util.encoding import encode
 
 GENESIS = gb.Genesis("club", [gb.Market("TEA")])
 KEY = gb.PeerId(bytes(range(32)))
-FIELDS = [1, GENESIS.network_id[:8], KEY[:8], 7, 1_000, [b"TEA", b"ITEM/*"], [3, 500]]
+FIELDS = [1, GENESIS.network_id[:8], KEY[:8], 7, b"seal id.", 1_000, [b"TEA", b"ITEM/*"], [3, 500]]
 
 
 def written(fields):
@@ -24,7 +24,9 @@ def written(fields):
 
 def test_cursor_has_the_form_that_programs_have_stored():
     numbers = {"TEA": 3, "ITEM/*": 500}
-    cursor = FeedCursor(key_prefix=KEY[:8], seal_number=7, after_ms=1_000, numbers=numbers)
+    cursor = FeedCursor(
+        key_prefix=KEY[:8], seal_number=7, seal_prefix=b"seal id.", after_ms=1_000, numbers=numbers
+    )
     assert FeedCursor.parse(written(FIELDS), GENESIS) == cursor
     assert cursor.text(GENESIS, KEY) == written(FIELDS)
 
@@ -51,11 +53,12 @@ def test_every_cut_and_every_changed_character_is_refused():
         (0, 2),
         (1, b""),
         (2, b""),
-        (4, 1 << 62),
-        (5, [b"\xff", b"A"]),
-        (5, [1, 2]),
-        (6, [3]),
-        (6, [3, b""]),
+        (4, 1),
+        (5, 1 << 62),
+        (6, [b"\xff", b"A"]),
+        (6, [1, 2]),
+        (7, [3]),
+        (7, [3, b""]),
     ],
 )
 def test_forged_field_is_refused(place, value):

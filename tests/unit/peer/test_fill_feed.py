@@ -200,6 +200,32 @@ async def test_cursor_does_not_skip_a_fill_after_a_loss_and_a_second_continuatio
         assert len(await host.final_fills(unread)) == 3
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("has_loss", [False, True])
+async def test_cursor_survives_the_hosts_lost_store_unless_its_seal_is_lost(tmp_path, has_loss):
+    network, store = gb.MemoryNetwork(), tmp_path / "ann.db"
+    buy = gb.LimitOrder("ONE", "buy", price=5, quantity=1, ref="a")
+    async with open_host(network) as host:
+        async with open_member(network, store=store) as ann:
+            await trade(ann, host, "ONE", "a")
+            await ann.place(gb.LimitOrder("ONE", "sell", price=5, quantity=9))
+        if has_loss:
+            await host.place(buy)
+        cursor = (await host.final_fills()).cursor
+    async with (
+        open_member(network, store=store),
+        at_address(network, 1, "host", "member-2", genesis=GENESIS, rejoin=True) as host,
+    ):
+        await trio.sleep(70)  # for its recovery
+        for expected in ([], ["a"]):  # before and after a new seal has taken that number
+            if has_loss:
+                with pytest.raises(gb.HistoryForgotten, match="that the network has lost"):
+                    await host.final_fills(cursor)
+            else:
+                assert refs(await host.final_fills(cursor)) == expected
+            await host.place(buy, retry=True)
+
+
 async def test_wrong_arguments_raise_with_the_remedy():
     network = gb.MemoryNetwork()
     async with open_host(network) as host, open_member(network) as ann:
