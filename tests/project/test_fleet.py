@@ -1,6 +1,7 @@
 """The fleet example: its output, and a property test that passes it and fails for its bugs."""
 
 import re
+import subprocess
 import sys
 from types import ModuleType
 
@@ -42,6 +43,13 @@ def test_both_sides_start_a_job_for_each_trade(monkeypatch, capsys):
         "train:v1 buys 6 cores, with 'rack-1'",
     ]
     assert sorted(printed) == [(close, job) for close in ("08", "12") for job in jobs]
+
+
+def test_command_of_the_guide_finds_the_property_test_in_the_checkout():
+    options = "--collect-only", "-p", "no:schemathesis", "-p", "no:cacheprovider"
+    command = sys.executable, "-m", "pytest", "examples/fleet", *options
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert "test_each_final_trade_starts_one_job" in result.stdout, result.stdout
 
 
 @pytest.mark.parametrize("count", release_except([2, 10], 2))
