@@ -56,6 +56,8 @@ class Run:
         # write would then never return.
         flushes = not is_cancelled() and (error is None or not self._store_has_tasks)
         has_crashed = driver.closing  # perhaps within a step, so its state must not be cached
+        if (finality := driver.protocol.finality) is not None:
+            finality.void_reports.on_program_end()
         with trio.CancelScope(shield=True):
             try:
                 if not (has_crashed or _is_interrupt(error)):

@@ -39,6 +39,7 @@ class VoidReports(FinalityComponent):
         self._peering = gossip.peering
         self._store = store
         self._not_before_us = 0
+        self._is_program_gone = False
         self.latest: deque[CommandsVoided] = deque(maxlen=MAX_LATEST)
         """The latest reports of this process, for readers that come later."""
         self.command_count = 0
@@ -50,10 +51,14 @@ class VoidReports(FinalityComponent):
             self._not_before_us = self._outbox.now_us + SUBSCRIBERS_US
             self._outbox.at("void reports", self._not_before_us)
 
+    def on_program_end(self) -> None:
+        """Keep further reports for the next start too, since the subscribers have probably gone."""
+        self._is_program_gone = True
+
     def after_step(self) -> None:
         lost, carried = self._replica.lost, self._replica.carried
         if lost.has_news and self._outbox.now_us >= self._not_before_us:
-            entries = lost.take_unreported()
+            entries = lost.take_unreported(keeps=self._is_program_gone)
             self._report([entry for entry in entries if entry.is_void], is_certain=True)
             self._report([entry for entry in entries if not entry.is_void], is_certain=False)
             self._store()

@@ -4,6 +4,7 @@ import pytest
 import trio
 from campaigns.blackbox.copies import play, play_seed
 from campaigns.blackbox.history import Violation
+from campaigns.blackbox.scenes import until
 from support.edits import Edit, plant
 from support.repetition import release_except
 
@@ -54,6 +55,29 @@ def test_void_bid_is_reported_after_a_state_sync_and_a_kill():
     """At most one of the three bids is sealed, and each of the others is checked in two runs."""
     counts = play(sync_state_after_a_fork, ONE_WITNESS)
     assert counts["forks"] == 1 and counts["void receipts"] in (4, 6)
+
+
+async def hear_of_a_fork_while_closing(story):
+    """A copy bids offline in the place of a sealed bid. Its program ends as soon as it has linked,
+    and a silent link prolongs the stop until the fork is sealed.
+    """
+    first, second, _ = story.bobs
+    await story.start(first)
+    await trio.sleep(3)
+    await story.bid(first)
+    await trio.sleep(1)
+    await story.stop(first)
+    story.network.partition([str(second)])
+    await story.start(second, alone=True)
+    await story.bid(second)
+    story.network.heal()
+    await until(lambda: len(second.peer.peers()) == 2, "it links", poll_s=0.001)
+    story.network.partition([str(story.cat)])
+    await story.stop(second)
+
+
+def test_bid_that_proves_void_while_its_peer_closes_is_reported_at_the_next_start():
+    assert play(hear_of_a_fork_while_closing, ONE_WITNESS)["void receipts"] == 2
 
 
 @pytest.mark.release
