@@ -10,6 +10,7 @@ from math import comb
 from typing import Any, NamedTuple
 
 from gossipbook.book.commands import OrderId
+from gossipbook.finality.consensus.eligibility import LACKS_RECORDED_SEAL
 from gossipbook.finality.replica.closes import is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed, checkpoints_of
 from gossipbook.finality.replica.roster import RosterProposal
@@ -82,6 +83,13 @@ def roll_call(peer: PeerView) -> str | None:
     """Return whom a lost, restored or copied store still awaits, and the remedy."""
     finality = peer.running.finality
     return None if finality is None else finality.recovery_wait.roll_call.notice()
+
+
+def missing_own_seal(peer: PeerView) -> str | None:
+    """Return the cause and the remedy, if a sole witness awaits a seal that its store has lost."""
+    finality = peer.running.finality
+    is_missing = finality is not None and finality.consensus.eligibility.lacks_recorded_seal
+    return LACKS_RECORDED_SEAL if is_missing else None
 
 
 def missing_handovers(peer: PeerView) -> str | None:

@@ -75,6 +75,10 @@ REGRESSIONS = [
         "1 guests, seed 1001: by_path, crash ann, lose_folder bob, copy ann, old_store ann, "
         "start bob, chown ann"
     ),
+    (  # Only a plain store's watermark knows of the last seals.
+        "3 guests, seed 260239668034: by_path, replace, replace, restore_backup cat, start cat, "
+        "lose_store bob, join eve, old_store cat"
+    ),
     # Nobody can confirm the copy's log. In the second story, it also lacks a record of its votes.
     "1 guests, seed 0: copy bob, start_copy bob, replace",
     "1 guests, seed 2: copy bob, start_copy bob, replace",
