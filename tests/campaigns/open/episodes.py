@@ -143,12 +143,28 @@ async def lost_store(network, *, for_weeks=False):
     choices = [addresses(network.others(machine))]
     if machine.is_dialable:
         choices += [[], machine.contacts]
-    await network.start(machine, contacts=draw.choice(choices), rejoin=True)
+    await start_without_store(network, machine, contacts=draw.choice(choices))
     if machine.is_dialable and draw.random() < 0.75:
         visitor = network.new_machine([machine])
         await network.start(visitor)
         await network.judge.check(network.regulars)
         await network.retire(visitor)
+
+
+async def start_without_store(network, machine, *, contacts):
+    """Where the manual says that the peer can wait minutes for a link, follow its remedy."""
+    others = network.others(machine)
+    names_nobody = set(contacts).isdisjoint(addresses(others))
+    have_enough_links = network.world.size >= LARGE
+    if names_nobody and have_enough_links and not any(_awaits(it, machine) for it in others):
+        network.counts["lost stores that nobody awaits"] += 1
+        contacts = addresses(others)[:1]
+    await network.start(machine, contacts=contacts, rejoin=True)
+
+
+def _awaits(regular, absent):
+    awaited = regular.peer.running.address_book.regulars()
+    return any(known.peer_id == absent.keypair.peer_id for known in awaited)
 
 
 async def partition(network, duration_s=None, *, for_weeks=False):
