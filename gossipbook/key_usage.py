@@ -10,6 +10,7 @@ restore does. A key without a valid record may have run anywhere.
 """
 
 import os
+import threading
 from collections.abc import Iterable
 from contextlib import suppress
 from hashlib import sha256
@@ -18,6 +19,9 @@ from typing import NamedTuple
 
 from gossipbook.util.birth_time import birth_ns
 from gossipbook.util.disk import writing
+
+_lock = threading.RLock()
+"""A program may start one key in several networks at once, and each start replaces the record."""
 
 
 class Usage(NamedTuple):
@@ -34,15 +38,23 @@ class Usage(NamedTuple):
 def read_usage(key_file: Path) -> Usage | None:
     """Return a key's record; None if it has none, or a corrupt one."""
     record = _record_of(key_file)
-    try:
-        fingerprint, *lines = record.read_text("ascii").split()
-        networks = [*map(bytes.fromhex, lines)]
-    except OSError, ValueError:
-        return None
-    is_original = False
-    with suppress(OSError):  # the key's file may be gone by now
-        is_original = fingerprint == _fingerprint(key_file, record)
+    with _lock:
+        try:
+            fingerprint, *lines = record.read_text("ascii").split()
+            networks = [*map(bytes.fromhex, lines)]
+        except OSError, ValueError:
+            return None
+        is_original = False
+        with suppress(OSError):  # the key's file may be gone by now
+            is_original = fingerprint == _fingerprint(key_file, record)
     return Usage(networks, is_complete=is_original and os.access(record.parent, os.W_OK))
+
+
+def add_network(key_file: Path, network_id: bytes) -> None:
+    """Add a network to a complete record. Raises as ``record_networks`` does."""
+    with _lock:
+        if (usage := read_usage(key_file)) is not None and usage.is_complete:
+            record_networks(key_file, [*usage.networks, network_id])
 
 
 def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:

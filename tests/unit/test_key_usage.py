@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 import pytest
+import trio
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
@@ -87,3 +88,18 @@ async def test_key_that_may_have_signed_is_saved_without_a_record():
     for number, keypair in enumerate(others):
         keypair.save(f"{number}.key")
         assert used_networks(Path(f"{number}.key")) is None
+
+
+@pytest.mark.trio
+async def test_simultaneous_starts_record_all_their_networks():
+    """A network that is left out would take a lost store for a new one."""
+    networks = [gb.Genesis(name, [gb.Market("TEA")]) for name in ("shop", "club", "fair")]
+
+    async def start(genesis):
+        async with gb.open_peer(genesis, gb.Keypair.load(KEY)):
+            pass
+
+    async with trio.open_nursery() as nursery:
+        for genesis in networks:
+            nursery.start_soon(start, genesis)
+    assert sorted(used_networks(KEY)) == sorted(genesis.network_id for genesis in networks)
