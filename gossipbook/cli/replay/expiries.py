@@ -39,6 +39,11 @@ _TIME = re.compile(
 )
 _CLOCK = re.compile(r"\d\d?:\d\d")
 
+_WITHOUT_TIMES = ". To replay without it"
+_WITHOUT_TIF = (
+    ", and otherwise make it good till cancelled. To replay every order as gtc, even an ioc order"
+)
+
 
 class Expiry(NamedTuple):
     before: int
@@ -86,7 +91,7 @@ class Timeline:
         for time, request in zip(times, requests, strict=True):
             end = self._end(request.row, column, reading)
             if request.action != "cancel" and end is not None and time < end <= times[-1]:
-                yield _expiry(requests, bisect_left(times, end), request, column)
+                yield _expiry(requests, bisect_left(times, end), request, column, _WITHOUT_TIMES)
 
     def _implied(self, requests: Sequence[Request], tif: Column) -> Iterator[Expiry]:
         """Yield an expiry for each day order, and for each gtd order that states none."""
@@ -100,9 +105,9 @@ class Timeline:
             request = requests[index]
             until = request.traits.get("until")
             if until == "day" and next_day < len(requests):
-                yield _expiry(requests, next_day, request, tif)
+                yield _expiry(requests, next_day, request, tif, _WITHOUT_TIF)
             if until == "date" and request.action == "new" and not self._has_expiry(request.row):
-                yield _expiry(requests, index + 1, request, tif)
+                yield _expiry(requests, index + 1, request, tif, _WITHOUT_TIF)
 
     def _has_expiry(self, row: Row) -> bool:
         """Return whether a row has a time after its own, or one that the user has left out."""
@@ -177,9 +182,11 @@ def _is_date(text: str) -> bool:
     return moment is not None and moment.form == "local"
 
 
-def _expiry(requests: Sequence[Request], index: int, order: Request, column: Column) -> Expiry:
+def _expiry(
+    requests: Sequence[Request], index: int, order: Request, column: Column, otherwise: str
+) -> Expiry:
     problem = (
         f"may end the order before line {requests[index].row.line}, where it is still open; if so, "
-        f"add a row that cancels it. To replay without it, pass {column.option}"
+        f"add a row that cancels it{otherwise}, pass {column.option}"
     )
     return Expiry(index, order, column.error(order.row, problem))

@@ -793,6 +793,20 @@ def test_order_that_is_open_after_a_possible_expiry_is_refused(
     assert outcome.rows("trades") == ["b a 10 1"]
 
 
+def test_day_order_has_a_remedy_that_keeps_other_orders_immediate(replay: Replay) -> None:
+    table = (
+        "time,id,side,price,qty,tif\n"
+        "2026-03-02 09:30,a,sell,10,1,day\n"
+        "2026-03-02 09:31,b,buy,9,1,ioc\n"
+        "2026-03-03 09:30,c,sell,9,1,gtc"
+    )
+    refusal = replay(table)
+    assert "otherwise make it good till cancelled" in refusal.stderr
+    assert replay(table.replace("day", "gtc")).rows("trades") == []
+    assert "To replay every order as gtc, even an ioc order, pass" in refusal.stderr
+    assert replay(table, *advised_options(refusal)).rows("trades") == ["c b 9 1"]
+
+
 def test_expiry_of_a_filled_or_cancelled_order_needs_no_option(replay: Replay) -> None:
     outcome = replay(
         "time,id,action,side,price,qty,tif,until\n"
