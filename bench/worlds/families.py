@@ -32,13 +32,10 @@ SETTINGS: dict[str, Any] = {
 CALL = 96  # symbols in one call: a day of quarter-hours
 PERIOD = timedelta(seconds=1)  # longer slots would only add idle time
 FUNDS = gb.Funds(10**6, 10**9)
-MARKETS = {
-    "items": (gb.Market("X/*", family=True), gb.Market("X")),
-    "slots": (gb.Market("X/*", every=PERIOD, ahead=2 * CALL), gb.Market("X")),
-    "funded": (
-        gb.Market("X/*", every=PERIOD, ahead=2 * CALL, funds=FUNDS),
-        gb.Market("X", funds=FUNDS),
-    ),
+TERMS: dict[str, dict[str, Any]] = {
+    "items": {"family": True},
+    "slots": {"every": PERIOD, "ahead": 2 * CALL},
+    "funded": {"every": PERIOD, "ahead": 2 * CALL, "funds": FUNDS},
 }
 SETTLING_S = 20  # until the links have their idle rate of pings
 IDLE_S = 300
@@ -55,11 +52,12 @@ class Costs(NamedTuple):
 
 def run(settings: dict[str, Any], seed: int) -> Measures:
     """Return a family's costs relative to those of a fixed market, and the cost of one read."""
-    if settings["kind"] not in MARKETS:
-        raise UsageError(f"unknown kind {settings['kind']!r}; use one of {', '.join(MARKETS)}")
+    if settings["kind"] not in TERMS:
+        raise UsageError(f"unknown kind {settings['kind']!r}; use one of {', '.join(TERMS)}")
+    terms = TERMS[settings["kind"]]
     family, fixed = [
         trio.run(_measure, market, settings, seed, clock=MockClock(autojump_threshold=0))
-        for market in MARKETS[settings["kind"]]
+        for market in (gb.Market("X/*", **terms), gb.Market("X", funds=terms.get("funds")))
     ]
     return {
         "family_order_times": family.order_s / fixed.order_s,
