@@ -11,8 +11,8 @@ restore does. A key without a valid record may have run anywhere.
 
 import os
 import threading
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -52,7 +52,7 @@ def read_usage(key_file: Path) -> Usage | None:
 
 def add_network(key_file: Path, network_id: bytes) -> None:
     """Add a network to a complete record. Raises as ``record_networks`` does."""
-    with _lock:
+    with _lock, _excluding_other_processes(key_file):
         if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record_networks(key_file, [*usage.networks, network_id])
 
@@ -69,6 +69,19 @@ def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:
     except OSError:
         if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record.unlink()
+
+
+@contextmanager
+def _excluding_other_processes(key_file: Path) -> Iterator[None]:
+    """Lock the key's file, which is never replaced, if its file system allows that."""
+    import filelock  # only a first start pays for this import
+
+    with ExitStack() as stack:
+        with suppress(OSError):
+            descriptor = stack.enter_context(key_file.open("rb")).fileno()
+            filelock.lock_descriptor(descriptor)
+            stack.callback(filelock.unlock_descriptor, descriptor)
+        yield
 
 
 def _record_of(key_file: Path) -> Path:

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 import trio
+from filelock import lock_descriptor, unlock_descriptor
 from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
 from gossipbook import key_usage
-from gossipbook.key_usage import read_usage, record_networks
+from gossipbook.key_usage import add_network, read_usage, record_networks
 from gossipbook.util.birth_time import birth_ns
 
 KEY, RECORD = Path("disk/ann.key"), Path("disk/ann.key.networks")
@@ -103,3 +104,17 @@ async def test_simultaneous_starts_record_all_their_networks():
         for genesis in networks:
             nursery.start_soon(start, genesis)
     assert sorted(used_networks(KEY)) == sorted(genesis.network_id for genesis in networks)
+
+
+def test_start_adds_to_what_another_process_is_recording(monkeypatch):
+    theirs, ours = bytes(32), bytes([1] * 32)
+
+    def finish_theirs(_):
+        record_networks(KEY, [theirs])
+        unlock_descriptor(key_file.fileno())
+
+    monkeypatch.setattr(time, "sleep", finish_theirs)  # between two attempts to lock
+    with KEY.open("rb") as key_file:
+        lock_descriptor(key_file.fileno())
+        add_network(KEY, ours)
+    assert used_networks(KEY) == [theirs, ours]
