@@ -11,6 +11,7 @@ restore does. A key without a valid record may have run anywhere.
 
 import os
 import threading
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from hashlib import sha256
@@ -19,6 +20,12 @@ from typing import NamedTuple
 
 from gossipbook.util.birth_time import birth_ns
 from gossipbook.util.disk import writing
+
+LOCK_WAIT_S = 5.0
+"""Another start locks the key's file for one write. A wrapper, as in ``flock KEY COMMAND``, never
+releases it, so a start goes on without the lock after this time.
+"""
+_LOCK_POLL_S = 0.05
 
 _lock = threading.RLock()
 """A program may start one key in several networks at once, and each start replaces the record."""
@@ -52,7 +59,7 @@ def read_usage(key_file: Path) -> Usage | None:
 
 def add_network(key_file: Path, network_id: bytes) -> None:
     """Add a network to a complete record. Raises as ``record_networks`` does."""
-    with _lock, _excluding_other_processes(key_file):
+    with _excluding_other_processes(key_file), _lock:
         if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record_networks(key_file, [*usage.networks, network_id])
 
@@ -79,8 +86,11 @@ def _excluding_other_processes(key_file: Path) -> Iterator[None]:
     with ExitStack() as stack:
         with suppress(OSError):
             descriptor = stack.enter_context(key_file.open("rb")).fileno()
-            filelock.lock_descriptor(descriptor)
-            stack.callback(filelock.unlock_descriptor, descriptor)
+            for _ in range(round(LOCK_WAIT_S / _LOCK_POLL_S)):
+                if filelock.lock_descriptor(descriptor, blocking=False):
+                    stack.callback(filelock.unlock_descriptor, descriptor)
+                    break
+                time.sleep(_LOCK_POLL_S)
         yield
 
 

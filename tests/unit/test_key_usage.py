@@ -118,3 +118,18 @@ def test_start_adds_to_what_another_process_is_recording(monkeypatch):
         lock_descriptor(key_file.fileno())
         add_network(KEY, ours)
     assert used_networks(KEY) == [theirs, ours]
+
+
+def test_start_goes_on_under_a_wrapper_that_has_locked_the_key(monkeypatch):
+    """As in ``flock KEY COMMAND``, which keeps a second process from using the key."""
+    waits_s = []
+
+    def sleep(seconds):
+        waits_s.append(seconds)
+        assert sum(waits_s) < 10, "the start hangs"
+
+    monkeypatch.setattr(time, "sleep", sleep)
+    with KEY.open("rb") as key_file:
+        lock_descriptor(key_file.fileno())
+        add_network(KEY, bytes(32))
+    assert used_networks(KEY) == [bytes(32)]
