@@ -132,6 +132,12 @@ class Network:
         """Return whether consensus tolerates the loss of this peer's store."""
         return peer >= self.witnesses or self.tolerated > 0
 
+    def hides_sole_witness_from(self, peers: Iterable[int]) -> bool:
+        """Return whether NAT keeps these members of a closed group from its sole witness."""
+        if self.witnesses != 1 or self.genesis.members is None or self.dialable is None:
+            return False
+        return {0, *peers}.isdisjoint(self.dialable)
+
     def can_have(self, kind: str) -> bool:
         """Return whether any fault of this kind is within the fault model."""
         if kind == "lost_store":
@@ -252,6 +258,8 @@ class Builder:
             return False  # the witnesses may need this peer as their relay to replace its key
         if public and isinstance(fault, Undialable) and fault.peer not in public:
             return False  # it is behind NAT already
+        if _loses_store(fault) and self._network.hides_sole_witness_from(fault.struck):
+            return False  # the peer's roll call would never end
         if isinstance(fault, Downtime):
             wiped = self._wiped_witnesses | self._witnesses_wiped_by(fault)
             return fault.peer in self.state.up and len(wiped) <= self._network.tolerated
@@ -261,5 +269,9 @@ class Builder:
         """Return the witness, if any, whose stored votes this fault destroys. Such a witness counts
         as faulty.
         """
-        wipes = isinstance(fault, KeyLoss) or (isinstance(fault, Crash) and fault.store != "kept")
+        wipes = isinstance(fault, KeyLoss) or _loses_store(fault)
         return {index for index in fault.struck if wipes and index < self._network.witnesses}
+
+
+def _loses_store(fault: Fault) -> bool:
+    return isinstance(fault, Crash) and fault.store != "kept"
