@@ -14,6 +14,8 @@ import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer, FarFuture, Withholder
 
 CHANGES = (gb.CaughtUp, gb.FellBehind)
+SLOW_JOIN = 0, 0.3
+"""A seed and a loss with which, beside witnesses, the join takes just over 20 s."""
 
 
 def changes(cluster: gb.sim.Cluster, index: int) -> list[str]:
@@ -38,8 +40,19 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
         *repeated([(seed, 0.3) for seed in range(8)], in_ci=1),
     ],
 )
-def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed: int, loss: float) -> None:
-    cluster = cluster_of(3, seed=seed, link=gb.sim.Link(latency=(0.005, 0.05), loss=loss))
+def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed, loss, witnesses) -> None:
+    if witnesses and (seed, loss) == SLOW_JOIN:
+        pytest.skip("a known fault, which test_known_faults.py plays")
+    join_busy_market(seed, loss, witnesses=min(witnesses, 3))
+
+
+def join_busy_market_under_heavy_loss() -> None:
+    join_busy_market(*SLOW_JOIN, witnesses=3)
+
+
+def join_busy_market(seed: int, loss: float, *, witnesses: int) -> None:
+    link = gb.sim.Link(latency=(0.005, 0.05), loss=loss)
+    cluster = cluster_of(3, seed=seed, link=link, witnesses=witnesses)
     for _ in range(10):
         cluster.submit(0, [limit()] * 50)
         trade(cluster, 20, at=[0, 1, 2], seed=seed)
