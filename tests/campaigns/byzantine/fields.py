@@ -68,5 +68,8 @@ EXEMPT = {
     "Seals.seals.*.0.id": "not sent: the receiver computes it from the other fields",
     "Commands.placements.*.call_id": "not sent: the receiver takes it from the entry's client id",
     "Commands.replacements.*.call_id": "not sent: the receiver takes it from the entry's client id",
+    "Commands.placements.*.label": "not in the payload, but beside it: see labels.py",
+    "Commands.cancellations.*.label": "not in the payload, but beside it: see labels.py",
+    "Commands.replacements.*.label": "not in the payload, but beside it: see labels.py",
 }
 """The fields that no run has to change, each with the reason."""
