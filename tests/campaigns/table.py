@@ -143,7 +143,7 @@ CAMPAIGNS = IN_PROCESS | {
         unit="kills",
     ),
     "crash-scripts": Campaign(
-        "20 seeds of one variant fail every disk call",
+        "397 seeds of one variant fail every disk call",
         {"usual": "crash.campaign:play_scripts", "tiny": "crash.campaign:play_tiny_scripts"},
     ),
     "network": Campaign(

@@ -14,8 +14,10 @@ from campaigns.crash.trials import Counts, run_random_trial
 from support.tiny_windows import with_tiny_windows
 
 KILLS_PER_TRIAL = 20
-SHARDS = 20
-"""This many consecutive seeds cover every case of the scripts, which takes an hour."""
+SHARDS = 397
+"""This many consecutive seeds cover every case of the scripts, which takes hours. It is a prime, so
+that each seed meets every kind of fault.
+"""
 WITNESSLESS_SCRIPTS = ("starting", "recovering", "checkpointing", "repairing")
 
 

@@ -1,6 +1,6 @@
 """Kills, power losses and I/O errors while the ledger file is written lose no trade.
 
-These are samples. ``python -m tests.campaigns crash-scripts --count 20 --only ledger`` runs
+These are samples. ``python -m tests.campaigns crash-scripts --count 397 --only ledger`` runs
 every case at every call.
 """
 
