@@ -36,8 +36,12 @@ IGNORES_FINAL = Edit(
 )
 WRONG_CASH = Edit("Position.cash", "self.received, self.spent", "self.spent, self.received")
 NEVER_PARTITIONS = Edit("MemoryNetwork.partition", ..., "pass")
+SKIPS_A_FILL = Edit("FeedReading._take_fills", "in self._keys]", "in self._keys and number != 2]")
 OVERBUYS = {'peer.exposure("TEA")["buy"]': 'peer.orders("TEA")'}
 STOPS_EARLY = {"quantity >= 2": "quantity >= 1"}
+RAISES_ITS_BID = {
+    "(BID,": "(gb.LimitOrder('TEA', 'buy', price=100, quantity=1 + peer.position('TEA').quantity),"
+}
 
 CONVERGE = "test_peers_converge()"
 PARTITION = "run(test_nothing_is_final_in_a_partition, None)"
@@ -75,7 +79,9 @@ CASES = {
             OVERBUYS | {"invariant=within_limit, ": ""},
         ),
         Case(
-            '"TEA").quantity == 2', "test_bot_finishes_after_a_crash_in_a_partition()", STOPS_EARLY
+            '"TEA").quantity == 2',
+            "test_bot_finishes_after_a_crash_in_a_partition()",
+            RAISES_ITS_BID,
         ),
         Case("quantity == 0", PARTITION, IGNORES_FINAL),
         Case("== 2, cluster.timeline", PARTITION, STOPS_EARLY),
@@ -99,7 +105,7 @@ CASES = {
         ),
     ],
     "examples/fleet/test_agent.py": [
-        Case("jobs ==", JOBS, Edit("FeedReading._take_fills", "page.next", "page.next + 1")),
+        Case("jobs ==", JOBS, SKIPS_A_FILL),
         Case("<= CORES", JOBS, RESTS_TOO_MUCH),
     ],
     "examples/own_invariant.py": [
