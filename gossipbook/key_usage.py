@@ -11,21 +11,14 @@ restore does. A key without a valid record may have run anywhere.
 
 import os
 import threading
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from gossipbook.util.birth_time import birth_ns
 from gossipbook.util.disk import writing
-
-LOCK_WAIT_S = 5.0
-"""Another start locks the key's file for one write. A wrapper, as in ``flock KEY COMMAND``, never
-releases it, so a start goes on without the lock after this time.
-"""
-_LOCK_POLL_S = 0.05
 
 _lock = threading.RLock()
 """A program may start one key in several networks at once, and each start replaces the record."""
@@ -59,7 +52,7 @@ def read_usage(key_file: Path) -> Usage | None:
 
 def add_network(key_file: Path, network_id: bytes) -> None:
     """Add a network to a complete record. Raises as ``record_networks`` does."""
-    with _excluding_other_processes(key_file), _lock:
+    with _lock:
         if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record_networks(key_file, [*usage.networks, network_id])
 
@@ -76,22 +69,6 @@ def record_networks(key_file: Path, networks: Iterable[bytes]) -> None:
     except OSError:
         if (usage := read_usage(key_file)) is not None and usage.is_complete:
             record.unlink()
-
-
-@contextmanager
-def _excluding_other_processes(key_file: Path) -> Iterator[None]:
-    """Lock the key's file, which is never replaced, if its file system allows that."""
-    import filelock  # only a first start pays for this import
-
-    with ExitStack() as stack:
-        with suppress(OSError):
-            descriptor = stack.enter_context(key_file.open("rb")).fileno()
-            for _ in range(round(LOCK_WAIT_S / _LOCK_POLL_S)):
-                if filelock.lock_descriptor(descriptor, blocking=False):
-                    stack.callback(filelock.unlock_descriptor, descriptor)
-                    break
-                time.sleep(_LOCK_POLL_S)
-        yield
 
 
 def _record_of(key_file: Path) -> Path:

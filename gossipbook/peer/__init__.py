@@ -12,7 +12,7 @@ Modules, in reading order::
     saying why nothing happens  causes.py, clock_faults.py, notices.py
     notifying the program       subscriptions.py, event_log.py, packed_histories.py
     for cli and services        inspection.py
-    keys and their stores       keys.py, watched_files.py, shared_memory_pens.py
+    keys and their stores       keys.py, key_lock.py, watched_files.py, shared_memory_pens.py
     stores that no peer runs    offline/
     only with witnesses         final/, folder/
 """

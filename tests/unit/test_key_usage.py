@@ -13,7 +13,8 @@ from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
 from gossipbook import key_usage
-from gossipbook.key_usage import add_network, read_usage, record_networks
+from gossipbook.key_usage import read_usage, record_networks
+from gossipbook.peer.key_lock import add_network_in_turn
 from gossipbook.util.birth_time import birth_ns
 
 KEY, RECORD = Path("disk/ann.key"), Path("disk/ann.key.networks")
@@ -116,7 +117,7 @@ def test_start_adds_to_what_another_process_is_recording(monkeypatch):
     monkeypatch.setattr(time, "sleep", finish_theirs)  # between two attempts to lock
     with KEY.open("rb") as key_file:
         lock_descriptor(key_file.fileno())
-        add_network(KEY, ours)
+        add_network_in_turn(KEY, ours)
     assert used_networks(KEY) == [theirs, ours]
 
 
@@ -131,5 +132,5 @@ def test_start_goes_on_under_a_wrapper_that_has_locked_the_key(monkeypatch):
     monkeypatch.setattr(time, "sleep", sleep)
     with KEY.open("rb") as key_file:
         lock_descriptor(key_file.fileno())
-        add_network(KEY, bytes(32))
+        add_network_in_turn(KEY, bytes(32))
     assert used_networks(KEY) == [bytes(32)]
