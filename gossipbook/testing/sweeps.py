@@ -167,12 +167,13 @@ def draw_sweep(
         return None
     peer = aim.random.choice(programs)
     may_wipe = not spare_programs and network.may_wipe(peer)
+    may_lose_store = may_wipe and not network.hides_sole_witness_from([peer])
     may_contest = flow is not None and len(counterparties) >= 2
     plans = [
         plan
         for plan in _PLANS
         if plan.kind in kinds
-        and (may_wipe or plan.kind != "lost_store")
+        and (may_lose_store or plan.kind != "lost_store")
         and (may_contest or not plan.is_contested)
         and ("crash" in kinds or not plan.has_crash)
     ]

@@ -149,3 +149,13 @@ def test_sweeps_outlast_a_timeout_of_30_s_but_leave_15_s_of_a_minute(max_episode
 def test_fast_clock_dates_nothing_beyond_the_length_of_a_sweep(max_episodes, lead_s):
     faults = faults_of(sweeps(["clock"], max_episodes=max_episodes, count=100, flow=None))
     assert max(fault.seconds for fault in faults) == lead_s
+
+
+@pytest.mark.parametrize(("dialable", "is_drawn"), [((0,), True), ((1,), False)])
+def test_no_sweep_loses_a_store_that_nat_keeps_from_the_sole_witness(dialable, is_drawn):
+    """The builder would drop each of its crashes, and leave it without a fault."""
+    keys = [gb.Keypair.from_seed(bytes([number] * 32)).peer_id for number in range(3)]
+    network = Network(gb.Genesis("nat", GENESIS.markets, keys, witnesses=keys[:1]), 3, 1, dialable)
+    options = {"spare_programs": False, "max_episodes": 2, "flow": FLOW}
+    sweep = draw_sweep(Aim((2,), SeededRandom(0)), network, ["lost_store"], **options)
+    assert (sweep is not None) == is_drawn
