@@ -208,8 +208,8 @@ class GossipConfig:
     """
     settle_commands: int = 2_048
     """Once more than this many commands are pending, they are applied to the books without further
-    delay, which takes about 5 ms. A deep rollback raises this threshold. Entries that wait for
-    their seals have their own schedule.
+    delay. A deep rollback raises this threshold. Entries that wait for their seals have their own
+    schedule.
     """
     settle_per_undone_us: int = 100
     """The extra delay before the next batch of entries is applied to books without a subscriber,
