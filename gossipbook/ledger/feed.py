@@ -16,11 +16,11 @@ Like a ``Reading``, a ``FeedReading`` performs no I/O::
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from datetime import datetime
 
-from gossipbook.book.events import Fill
+from gossipbook.book.events import Fill, Trade
 from gossipbook.errors import HistoryForgotten, HistoryUnavailable
 from gossipbook.genesis import time_at
 from gossipbook.identity import PeerId
-from gossipbook.ledger.feed_cursor import FeedCursor
+from gossipbook.ledger.feed_cursor import FeedCursor, trade_hash
 from gossipbook.ledger.query import Query, Reading, Snapshot, describe_gap
 from gossipbook.ledger.tree import Reference, Span
 
@@ -42,7 +42,8 @@ class FeedReading:
     """One page in progress: the fills of ``keys`` in up to ``limit`` trades. It moves ``cursor``.
 
     ``counts`` has the number of final trades in each market that has any. ``unresolved`` are the
-    retired keys that may have a successor.
+    retired keys that may have a successor. ``unconfirmed`` are the markets in which the ledger may
+    no longer have the trades that the cursor has passed.
     """
 
     def __init__(
@@ -53,6 +54,7 @@ class FeedReading:
         *,
         keys: Collection[PeerId],
         unresolved: Collection[PeerId],
+        unconfirmed: Collection[str],
         limit: int,
     ) -> None:
         self._cursor = cursor
@@ -60,6 +62,7 @@ class FeedReading:
         self._counts = counts
         self._keys = {*keys}
         self._unresolved = {*unresolved} - self._keys
+        self._unconfirmed = unconfirmed
         self._room = limit
         self._reading: Reading | None = None
         self.fills: list[Fill] = []
@@ -68,8 +71,12 @@ class FeedReading:
 
     def blocks(self) -> Iterator[Reference]:
         """Read the page, and yield each block that the caller must ``supply``. If a gap in a ledger
-        leaves the page empty, raise HistoryForgotten or HistoryUnavailable.
+        leaves the page empty, raise HistoryForgotten or HistoryUnavailable. Also raise
+        HistoryForgotten if a trade that the cursor has passed is lost.
         """
+        for symbol in self._unconfirmed:
+            if (yield from self._has_lost_last_trade(symbol)):
+                raise self._cursor.lost_seal_error()
         gaps: list[tuple[Snapshot, Span]] = []
         for symbol in _in_turn(self._counts, self._cursor.numbers):
             if not self._room:
@@ -90,29 +97,54 @@ class FeedReading:
 
     def _read_market(self, snapshot: Snapshot) -> Generator[Reference, None, Span | None]:
         """Read on in one market, and move it to the end of the turns. Return its gap, if any."""
-        cursor, count = self._cursor, self._counts[snapshot.symbol]
+        cursor, symbol = self._cursor, snapshot.symbol
+        count = self._counts[symbol]
         query = Query(
-            start=cursor.numbers.get(snapshot.symbol),
+            start=cursor.numbers.get(symbol),
             end=count,  # a later trade may have a key that has been retired since we began
             limit=self._room,
             keys=(*self._keys, *self._unresolved),
             after=time_at(cursor.after_ms) if cursor.after_ms else None,
         )
         gap = yield from self._run(snapshot, query)
-        if self._reading is not None:
-            cursor.numbers.pop(snapshot.symbol, None)
-            cursor.numbers[snapshot.symbol] = min(self._take_fills(self._reading), count)
+        if self._reading is None:
+            return gap
+        trades = dict(self._reading.take())
+        number = min(self._take_fills(trades, end=self._reading.page.next), count)
+        if last := trades.get(number - 1):  # saves loading its block again
+            cursor.hashes[symbol] = trade_hash(last)
+        elif number != cursor.numbers.get(symbol):
+            cursor.hashes[symbol] = yield from self._hash_before(snapshot, number)
+        cursor.numbers.pop(symbol, None)
+        cursor.numbers[symbol] = number
         return gap
 
-    def _take_fills(self, reading: Reading) -> int:
-        """Take our fills from the trades that were read. Return the number of the next trade."""
-        for number, trade in reading.take():
+    def _has_lost_last_trade(self, symbol: str) -> Generator[Reference, None, bool]:
+        """Return whether the ledger shows that the trade before the cursor is gone or replaced."""
+        number, expected = self._cursor.numbers[symbol], self._cursor.hashes[symbol]
+        if self._counts.get(symbol, 0) < number:
+            return True
+        if not expected:
+            return False
+        found = yield from self._hash_before(self._snapshot_of(symbol), number)
+        return found not in (0, expected)
+
+    def _hash_before(self, snapshot: Snapshot, number: int) -> Generator[Reference, None, int]:
+        """Return the hash of the trade before this one, or 0 if it cannot be read."""
+        if number <= snapshot.first:
+            return 0
+        yield from self._run(snapshot, Query(start=number - 1, end=number, limit=1))
+        return trade_hash(self._reading.page[0]) if self._reading and self._reading.page else 0
+
+    def _take_fills(self, trades: Mapping[int, Trade], *, end: int) -> int:
+        """Take our fills from the trades read before ``end``. Return the next trade's number."""
+        for number, trade in trades.items():
             if unresolved := self._unresolved & {trade.buyer, trade.seller}:
                 self.awaited_key = min(unresolved)
                 return number
             self.fills += [fill for fill in trade.fills if fill.order_id.author in self._keys]
             self._room -= 1
-        return reading.page.next
+        return end
 
     def _time_after(self, snapshot: Snapshot, gap: Span | None) -> Generator[Reference, None, int]:
         """Return a time from which the ledger can be read. Several gaps may follow each other."""

@@ -3,9 +3,15 @@
 Programs store it, so its form is fixed. It is URL-safe Base64, without padding, of this item and
 a checksum::
 
-    [1, network, key, seal number, seal id, after_ms, [symbol, ...], [trade number, ...]]
+    [1, network, key, seal number, seal id, after_ms, [symbol, ...], [trade number, ...],
+     [trade hash, ...]]
 
 Markets are named by their symbols, since a continuation can reorder them.
+
+If a network loses final trades, new ones take their numbers, and a cursor that has passed the lost
+ones would skip them. The seal's id reveals such a loss for as long as a peer keeps that seal. After
+that, the hash of the last trade that the cursor has passed in each market reveals it. The hash
+misses a loss if that trade cannot be read, or has kept its number while earlier ones have changed.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -13,21 +19,24 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from fractions import Fraction
 from typing import Final, cast
 
+from gossipbook.book.events import Trade
 from gossipbook.errors import EncodingError, HistoryForgotten, UsageError
 from gossipbook.genesis import MAX_START_MS, Genesis, ms_at
 from gossipbook.identity import PeerId
 from gossipbook.util.encoding import decode, encode
 from gossipbook.util.merkle import hash_bytes
 
-MAX_LENGTH: Final = 65_536
+MAX_LENGTH: Final = 70_000
 """Room for the most markets, with the longest symbols."""
 
 _PREFIX_BYTES: Final = 8
 """Of a key, and of the id of a network or seal. They guard against a mix-up, and not an attack."""
 
 _CHECKSUM_BYTES: Final = 4
+"""Of the whole cursor, and of a trade."""
 
 _AFTER_LOSS: Final = (
     "Read again without a cursor, or from a time, and compare the fills with yours. Compare their "
@@ -49,6 +58,8 @@ class FeedCursor:
     """Trades that are dated earlier are skipped."""
     numbers: dict[str, int] = field(default_factory=dict)
     """Each market's next trade, the least recently read first. Others begin with their ledger."""
+    hashes: dict[str, int] = field(default_factory=dict)
+    """The ``trade_hash`` of the trade before each of those; 0 if it could not be read."""
 
     @staticmethod
     def parse(given: object, genesis: Genesis) -> FeedCursor:
@@ -72,8 +83,9 @@ class FeedCursor:
         """Return the cursor as the peer with this key hands it out."""
         names = genesis.network_id[:_PREFIX_BYTES], key[:_PREFIX_BYTES]
         markets = tuple(map(str.encode, self.numbers)), tuple(self.numbers.values())
+        hashes = tuple(self.hashes[symbol] for symbol in self.numbers)
         seal = self.seal_number, self.seal_prefix
-        return _text_of(encode([1, *names, *seal, self.after_ms, *markets]))
+        return _text_of(encode([1, *names, *seal, self.after_ms, *markets, hashes]))
 
     def is_for(self, keys: Iterable[PeerId]) -> bool:
         """Return whether no other key than these has read up to here."""
@@ -115,6 +127,15 @@ class FeedCursor:
             )
 
 
+def trade_hash(trade: Trade) -> int:
+    """Return a short hash of a trade. It covers the time, since a new trade can have the ids of a
+    lost one.
+    """
+    amounts = f"{Fraction(trade.quantity)} at {Fraction(trade.price)}"  # 5.0 and 5 are the same
+    item = encode([trade.command_id[1:], trade.maker[1:], ms_at(trade.time), amounts.encode()])
+    return int.from_bytes(hash_bytes(b"gossipbook/1 feed trade", item)[:_CHECKSUM_BYTES])
+
+
 def _text_of(item: bytes) -> str:
     checksum = hash_bytes(b"gossipbook/1 feed cursor", item)[:_CHECKSUM_BYTES]
     return urlsafe_b64encode(item + checksum).decode().rstrip("=")
@@ -136,17 +157,19 @@ def _decode(text: str) -> tuple[bytes, FeedCursor] | None:
                 int(after_ms),
                 [*symbols],
                 [*numbers],
+                [*hashes],
             ]:
-                has_types = {*map(type, symbols)} <= {bytes} and {*map(type, numbers)} <= {int}
+                has_integers = {*map(type, numbers + hashes)} <= {int}
+                has_types = has_integers and {*map(type, symbols)} <= {bytes}
                 is_in_range = len(network) == len(key) == _PREFIX_BYTES and after_ms <= MAX_START_MS
                 if has_types and is_in_range and _text_of(item) == text:
-                    names = map(bytes.decode, cast(list[bytes], symbols))
-                    places = dict(zip(names, cast(list[int], numbers), strict=True))
+                    names = [*map(bytes.decode, cast(list[bytes], symbols))]
                     return network, FeedCursor(
                         key_prefix=key,
                         seal_number=seal,
                         seal_prefix=seal_prefix,
                         after_ms=after_ms,
-                        numbers=places,
+                        numbers=dict(zip(names, cast(list[int], numbers), strict=True)),
+                        hashes=dict(zip(names, cast(list[int], hashes), strict=True)),
                     )
     return None

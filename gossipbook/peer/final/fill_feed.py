@@ -64,34 +64,37 @@ class FillFeed:
 
     async def _read(self, cursor: FeedCursor, counts: dict[str, int], limit: int) -> FeedReading:
         replica, before = self._replica, dict(cursor.numbers)
+        seal_number, seal_id = replica.sealed.number, replica.sealed.id  # as of ``counts``
         reading = FeedReading(
             cursor,
             counts,
             lambda symbol: final_replica(self._driver).queries.ledger(symbol),
             keys=self._own_keys,
             unresolved=replica.unstated_keys(),
+            unconfirmed=self._check_seal_of(cursor, counts),
             limit=limit,
         )
         for reference in reading.blocks():
             reading.supply(await self._ledger.load(reference))
-        if self._has_lost_seal_of(cursor):
-            raise cursor.lost_seal_error()
         if cursor.numbers != before:
-            cursor.pass_seal(replica.sealed.number, replica.sealed.id)
+            cursor.pass_seal(seal_number, seal_id)
         return reading
 
-    def _has_lost_seal_of(self, cursor: FeedCursor) -> bool:
-        """A sole witness that loses its store can lose final trades. New ones take their numbers,
-        so a cursor that has passed those would skip them. A pruned seal cannot be compared.
+    def _check_seal_of(self, cursor: FeedCursor, counts: dict[str, int]) -> list[str]:
+        """Raise HistoryForgotten if the network has lost the cursor's seal. If this peer cannot
+        compare that seal, return the markets whose trades it must compare instead.
         """
-        replica = self._replica
+        replica, numbers = self._replica, cursor.numbers
         later_count = replica.sealed.number - cursor.seal_number
-        if later_count < 0:  # any other peer may only be behind
-            return replica.has_begun and self._finality.freshness.has_all_seals
-        if later_count >= len(replica.seals):
-            return False
-        seal, _ = replica.seals[-1 - later_count]
-        return not seal.id.startswith(cursor.seal_prefix)
+        if later_count >= len(replica.seals):  # it is pruned
+            return [*numbers]
+        if later_count >= 0:
+            seal, _ = replica.seals[-1 - later_count]
+            if seal.id.startswith(cursor.seal_prefix):
+                return []
+        elif not (replica.has_begun and self._finality.freshness.has_all_seals):  # we may be behind
+            return [symbol for symbol in numbers if counts.get(symbol, 0) > numbers[symbol]]
+        raise cursor.lost_seal_error()
 
     async def _until_changed(
         self, counts: dict[str, int], roster_version: int, awaited_key: PeerId | None

@@ -2,18 +2,20 @@
 
 from base64 import urlsafe_b64encode
 from datetime import UTC, datetime
+from decimal import Decimal
 
 import pytest
 from blake3 import blake3
 
 import gossipbook as gb
 from gossipbook.genesis import MAX_MARKETS
-from gossipbook.ledger.feed_cursor import FeedCursor
+from gossipbook.ledger.feed_cursor import FeedCursor, trade_hash
 from gossipbook.util.encoding import encode
 
 GENESIS = gb.Genesis("club", [gb.Market("TEA")])
 KEY = gb.PeerId(bytes(range(32)))
-FIELDS = [1, GENESIS.network_id[:8], KEY[:8], 7, b"seal id.", 1_000, [b"TEA", b"ITEM/*"], [3, 500]]
+MARKETS = [b"TEA", b"ITEM/*"], [3, 500], [77, 0]
+FIELDS = [1, GENESIS.network_id[:8], KEY[:8], 7, b"seal id.", 1_000, *MARKETS]
 
 
 def written(fields):
@@ -23,19 +25,31 @@ def written(fields):
 
 
 def test_cursor_has_the_form_that_programs_have_stored():
-    numbers = {"TEA": 3, "ITEM/*": 500}
     cursor = FeedCursor(
-        key_prefix=KEY[:8], seal_number=7, seal_prefix=b"seal id.", after_ms=1_000, numbers=numbers
+        key_prefix=KEY[:8],
+        seal_number=7,
+        seal_prefix=b"seal id.",
+        after_ms=1_000,
+        numbers={"TEA": 3, "ITEM/*": 500},
+        hashes={"TEA": 77, "ITEM/*": 0},
     )
     assert FeedCursor.parse(written(FIELDS), GENESIS) == cursor
     assert cursor.text(GENESIS, KEY) == written(FIELDS)
 
 
+def test_trade_has_the_hash_that_programs_have_stored():
+    taker, maker = gb.OrderId("TEA", KEY, 4, 1), gb.OrderId("TEA", KEY, 2, 0)
+    time = datetime.fromtimestamp(1, UTC)
+    trade = gb.Trade(taker, taker, maker, Decimal("2.50"), Decimal(1), "buy", "TEA", None, time)
+    item = encode([[KEY, 4, 1], [KEY, 2, 0], 1_000, b"1 at 5/2"])
+    expected = blake3(b"\x17gossipbook/1 feed trade" + item).digest(4)
+    assert trade_hash(trade) == int.from_bytes(expected)
+
+
 def test_longest_cursor_is_accepted():
     numbers = {f"{index:032}": 1 << 62 for index in range(MAX_MARKETS)}
-    assert (
-        FeedCursor.parse(FeedCursor(numbers=numbers).text(GENESIS, KEY), GENESIS).numbers == numbers
-    )
+    cursor = FeedCursor(numbers=numbers, hashes=dict.fromkeys(numbers, 1 << 31))
+    assert FeedCursor.parse(cursor.text(GENESIS, KEY), GENESIS).numbers == numbers
 
 
 def test_every_cut_and_every_changed_character_is_refused():
@@ -59,6 +73,8 @@ def test_every_cut_and_every_changed_character_is_refused():
         (6, [1, 2]),
         (7, [3]),
         (7, [3, b""]),
+        (8, [77]),
+        (8, [77, b""]),
     ],
 )
 def test_forged_field_is_refused(place, value):

@@ -98,6 +98,9 @@ async def test_only_markets_with_new_trades_are_read(monkeypatch):
         )
         page = await host.final_fills(page.cursor)
         assert (await host.final_fills(page.cursor), read) == ([], ["TWO"])
+        await prune(host)
+        idle = await host.final_fills(page.cursor)
+        assert idle.cursor == page.cursor, "a loss of the seals since then costs it nothing"
 
 
 @pytest.mark.long
@@ -224,6 +227,31 @@ async def test_cursor_survives_the_hosts_lost_store_unless_its_seal_is_lost(tmp_
             else:
                 assert refs(await host.final_fills(cursor)) == expected
             await host.place(buy, retry=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("new_count", [0, 1, 2])
+async def test_cursor_notices_a_lost_trade_after_its_seal_is_pruned(tmp_path, new_count):
+    network, store = gb.MemoryNetwork(), tmp_path / "ann.db"
+    buy = gb.LimitOrder("TWO", "buy", price=5, quantity=1, ref="b")
+    async with open_host(network) as host:
+        async with open_member(network, store=store) as ann:
+            await trade(ann, host, "TWO", "a")
+            await ann.place(gb.LimitOrder("TWO", "sell", price=5, quantity=9))
+        before_loss = (await host.final_fills()).cursor
+        await host.place(buy)
+        after_loss = (await host.final_fills(before_loss)).cursor
+    async with (
+        open_member(network, store=store),
+        at_address(network, 1, "host", "member-2", genesis=GENESIS, rejoin=True) as host,
+    ):
+        await trio.sleep(70)  # for its recovery
+        for _ in range(new_count):
+            await host.place(buy, retry=True)
+        await prune(host)
+        with pytest.raises(gb.HistoryForgotten, match="that the network has lost"):
+            await host.final_fills(after_loss)
+        assert refs(await host.final_fills(before_loss)) == ["b"] * new_count
 
 
 async def test_wrong_arguments_raise_with_the_remedy():
