@@ -6,16 +6,21 @@ neither configure nor use those loggers, so it cannot use ``uvicorn.Server``.
 
 import asyncio
 import logging
+import re
 import socket
-from collections.abc import Sized
-from contextlib import suppress
+import threading
+from collections.abc import Iterator, Sized
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from starlette.types import ASGIApp
 from uvicorn import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
-from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
+from uvicorn.protocols.utils import ClientDisconnected
+from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 from uvicorn.server import ServerState
+from websockets.exceptions import InvalidState
+from websockets.http11 import Request
 
 MAX_CONNECTIONS = 256
 MAX_HEAD_BYTES = 131_072
@@ -161,12 +166,54 @@ class Connection(H11Protocol):
             self.transport.abort()
 
 
-class SocketConnection(WSProtocol):
-    """A connection after its upgrade to WebSocket."""
+class SocketConnection(WebSocketsSansIOProtocol):
+    """A connection after its upgrade to WebSocket.
+
+    uvicorn has parsed the request, and passes it on whole as the first data. ``websockets`` parses
+    it again, but refuses a line of over 8 KiB, and that limit is global. So it gets the request
+    without the URL, which we put back afterwards, and without cookies, which we do not use.
+    """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        self.logger = SILENT
+        with _muted_in_this_thread(logging.getLogger("uvicorn.error")):  # it logs its first state
+            super().__init__(*arguments, **options)
+        self.logger = self.conn.logger = SILENT
+        self._url = b""
+
+    def data_received(self, data: bytes) -> None:
+        if not self._url:
+            method, self._url, rest = data.split(b" ", 2)
+            data = b" ".join([method, b"/", re.sub(rb"\r\ncookie: [^\r]*", b"", rest)])
+        elif not self.handshake_complete:  # a client must wait for our response
+            self.transport.abort()
+            return
+        try:
+            super().data_received(data)
+        except InvalidState:  # uvicorn has answered a bad frame that came with the client's close
+            self.transport.abort()
+
+    def handle_connect(self, event: Request) -> None:
+        event.path = self._url.decode()
+        super().handle_connect(event)
+
+    async def send(self, message: Any) -> None:
+        if self.transport.is_closing():  # or asyncio warns of each further write of a burst
+            raise ClientDisconnected
+        await super().send(message)
+
+
+@contextmanager
+def _muted_in_this_thread(logger: logging.Logger) -> Iterator[None]:
+    thread = threading.get_ident()
+
+    def is_foreign(_record: logging.LogRecord) -> bool:
+        return threading.get_ident() != thread
+
+    logger.addFilter(is_foreign)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_foreign)
 
 
 def _tune(connection: socket.socket) -> None:

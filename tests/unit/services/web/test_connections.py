@@ -19,6 +19,10 @@ from gossipbook.services.web.guard import Guard
 from gossipbook.services.web.subjects import PeerSubject
 
 GET = b"GET /api/peer HTTP/1.1\r\nHost: localhost\r\n\r\n"
+UPGRADE = (
+    b"GET / HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
+)
 HALF_POST = b"POST /api/orders HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50\r\n\r\n{"
 
 
@@ -168,6 +172,48 @@ async def test_media_types_do_not_depend_on_the_system(monkeypatch: pytest.Monke
 
 def test_every_file_of_the_page_is_served() -> None:
     assert set(static.page_files().values()) == set(static.PAGE.rglob("*"))
+
+
+@real_time
+async def test_websocket_may_have_a_long_url_and_the_cookies_of_other_local_servers() -> None:
+    async with serving() as (_, client):
+        path = f"/api/stream?{'&' * 100_000}token={TOKEN}"
+        reply = await client.websocket(path, Cookie="other=" + "x" * 10_000)
+    assert reply.status == 101 and reply.body
+
+
+@pytest.mark.parametrize("mistake", ["sends early", "sends bad text", "leaves"])
+def test_websocket_client_that_misbehaves_or_leaves_causes_no_warning(
+    mistake: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    bad_text_and_close = b"\x81\x81\0\0\0\0\xff" + b"\x88\x80\0\0\0\0"
+
+    async def app(_scope: Any, _receive: Any, send: Any) -> None:
+        await send({"type": "websocket.accept"})
+        if mistake == "leaves":
+            client.close()
+            for _ in range(20):
+                await send({"type": "websocket.send", "text": "news"})
+
+    async def connect() -> None:
+        server = connections.Server(app)
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
+            server._connect, accepted
+        )
+        transport.get_protocol().data_received(UPGRADE)
+        if mistake == "sends early":
+            transport.get_protocol().data_received(b"\x81\x01a")
+        elif mistake == "sends bad text":
+            await transport.get_protocol().send({"type": "websocket.accept"})
+            transport.get_protocol().data_received(bad_text_and_close)
+        await asyncio.wait(server._state.tasks)
+        await asyncio.sleep(0)
+        assert transport.is_closing()
+
+    client, accepted = socket.socketpair()
+    with client:
+        asyncio.run(connect())
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 @real_time
