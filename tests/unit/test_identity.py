@@ -167,10 +167,18 @@ def test_failed_sync_leaves_no_key_file(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_key_file_readable_by_others_is_rejected_with_remedy(tmp_path):
+def test_key_file_from_a_service_manager_loads(tmp_path):
+    path, keypair = tmp_path / "peer.key", Keypair.generate()
+    keypair.save(path)
+    path.chmod(0o440)
+    assert Keypair.load(path).peer_id == keypair.peer_id
+
+
+@pytest.mark.parametrize("mode", [0o644, 0o604, 0o660], ids=oct)
+def test_key_file_readable_by_others_is_rejected_with_remedy(tmp_path, mode):
     path = tmp_path / "peer.key"
     Keypair.generate().save(path)
-    path.chmod(0o644)
+    path.chmod(mode)
     with pytest.raises(UsageError, match="chmod 600"):
         Keypair.load(path)
 
