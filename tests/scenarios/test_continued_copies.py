@@ -262,7 +262,7 @@ def delete_watermark():
 def write_watermark_without_owner():
     fields = json.loads(Path("ann/watermark").read_text())
     del fields["owner"], fields["is_opening"]
-    Path("ann/watermark").write_text(json.dumps({**fields, "written_ns": time.time_ns()}))
+    Path("ann/watermark").write_text(json.dumps(fields))
 
 
 @pytest.mark.parametrize(

@@ -212,7 +212,7 @@ class Operator(Process):
             missing = [place for place in closed if archive.order(own_order(*place)) is None]
             if archive.loaded.damage or archive.genesis != OLD or missing:
                 yield f"{path.name} lacks {missing}, or is corrupt: {archive.loaded.damage}"
-        names = "peer.db", "peer.db.ledger", "peer.db.stopped", "peer.watermark", "next.network"
+        names = "peer.db", "peer.db.ledger", "peer.watermark", "next.network"
         for path in files:
             if path not in archives and path.name not in names and path.suffix != ".lock":
                 yield f"{path.name} is left over"

@@ -17,6 +17,7 @@ import gossipbook as gb
 from gossipbook.finality.signing.evidence import FileState
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
+from gossipbook.util.birth_time import birth_ns
 
 LINK = gb.Link(latency=(0.005, 0.02))
 CLOCK_ERRORS_S = (-30, -3, 3, 30)
@@ -186,14 +187,14 @@ class Market:
         self.read_bills(process)
 
     def _settle_chown(self, machine):
-        """Count a chown as a change if a crash or the file system has left no stop stamp.
+        """Count a chown as a change if the file system has no birth times.
         Return whether a sole witness's folder is untouched despite a chown.
         """
         if machine not in self._chowned:
             return False
         self._chowned.remove(machine)
         is_untouched = machine in self._untouched | self._untouched_former
-        if is_untouched and not (machine.folder / "me.db.stopped").exists():
+        if is_untouched and birth_ns(machine.folder) is None:
             self.change(machine)
         if machine in self._untouched:
             self.judge.counts["harmless chowns"] += 1

@@ -110,7 +110,6 @@ def without_file(path):
 def forget_watermark():
     """Make the store one of release 0.16."""
     delete("ann.watermark")
-    delete("*.stopped")
     with closing(sqlite3.connect(DISK / "ann.db")) as connection, connection:
         connection.execute("DELETE FROM peers WHERE peer_id = ?", (WATERMARK_KEY,))
 

@@ -113,6 +113,7 @@ def test_folder_is_untouched_only_with_the_files_of_the_last_run(ann, restored):
         shutil.rmtree("ann")
         shutil.copytree("copy", "ann")
     elif restored != "nothing":
+        getattr(ann, restored).unlink()
         shutil.copy2(f"copy/{getattr(ann, restored).name}", "ann")
     for _ in "first start", "next start, though no member has confirmed the log":
         assert state_of(ann) is (UNTOUCHED if restored == "nothing" else COPIED)

@@ -12,10 +12,9 @@ from unit.peer.folder.markets import start, trade
 
 import gossipbook as gb
 from gossipbook.finality.signing.evidence import FileState
-from gossipbook.peer.final import stop_stamp, watermark
+from gossipbook.peer.final import watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.peer.folder.resuming import Member
-from gossipbook.storage.sqlite.files import connect_exclusively
 from gossipbook.util.birth_time import birth_ns
 
 ANN = MemberFolder(Path("ann"))
@@ -54,17 +53,16 @@ def test_host_trades_alone_after_each_change_of_permissions():
 
 def test_late_change_keeps_the_bounds(monkeypatch):
     watermark.mark_stopped(ANN.watched, watermark.Progress(True, True, False, False, 3, 7, "ann"))
-    monkeypatch.setattr(watermark, "WRITE_NS", 0)
+    written_ns = ANN.watched.watermark.stat().st_mtime_ns - birth_ns(ANN.watched.watermark)
+    monkeypatch.setattr(watermark, "WRITE_NS", written_ns)
     reset_permissions(ANN.path)
-    watermark.accept_new_permissions(ANN.watched)
-    monkeypatch.setattr(watermark, "WRITE_NS", 10**12)
     evidence = watermark.examine(ANN.watched)
     assert evidence.state is FileState.UNTOUCHED
     assert (evidence.log_length, evidence.seal_number) == (3, 7)
 
 
 @pytest.mark.parametrize("run", [run_folder, run_files])
-@pytest.mark.parametrize("skipped", [(), ("watermark",), ("watermark", "me.key", "*.stopped")])
+@pytest.mark.parametrize("skipped", [(), ("watermark",), ("watermark", "me.key")])
 def test_older_files_that_are_written_in_place_are_noticed(run, skipped):
     shutil.copytree("ann", "copy", ignore=shutil.ignore_patterns(*skipped))
     run()
@@ -80,33 +78,26 @@ def test_restore_in_place_after_a_crash_is_noticed_although_the_watermark_is_the
     assert state_after_chown() is FileState.COPIED
 
 
-@pytest.mark.parametrize("copy", [shutil.copy2, os.link])
-def test_move_is_noticed_also_after_an_unfinished_recovery(copy):
+def test_change_after_a_crash_leaves_the_folder_untouched():
+    watermark.mark_running(ANN.watched)
+    assert state_after_chown() is FileState.UNTOUCHED
+
+
+def test_touched_watermark_counts_as_a_copy():
+    os.utime(ANN.watched.watermark, (time.time() + 60,) * 2)
+    assert state_after_chown() is FileState.COPIED
+
+
+def test_move_is_noticed_also_after_an_unfinished_recovery():
     os.rename("ann", "original")
-    shutil.copytree("original", "ann", copy_function=copy)
+    shutil.copytree("original", "ann")
     shutil.rmtree("original")
     for _ in range(2):
         assert state_after_chown() is FileState.COPIED
         watermark.mark_stopped(ANN.watched)
 
 
-def test_original_is_noticed_after_its_hard_links_were_opened():
-    shutil.copytree("ann", "links", copy_function=os.link)
-    connect_exclusively(Path("links/me.db")).close()
-    shutil.rmtree("links")
-    assert state_after_chown() is FileState.COPIED
-
-
-def test_files_that_are_moved_away_and_back_are_noticed():
-    os.mkdir("aside")
-    for source, target in ("ann", "aside"), ("aside", "ann"):
-        for name in os.listdir(source):
-            os.rename(f"{source}/{name}", f"{target}/{name}")
-    assert state_after_chown() is FileState.COPIED
-
-
 def test_without_birth_times_a_change_of_permissions_counts_as_a_copy(monkeypatch):
-    monkeypatch.setattr(stop_stamp, "birth_ns", lambda path: None)
+    monkeypatch.setattr(watermark, "birth_ns", lambda path: None)
     run_folder()
-    assert not os.path.exists("ann/me.db.stopped")
     assert state_after_chown() is FileState.COPIED
