@@ -101,6 +101,7 @@ class MemoryNetwork:
         self._named_count = 0
         self._opened_count = 0
         self._pens = SimulatedPens()
+        self._known_keys: set[tuple[bytes, PeerId]] = set()  # each with its network's id
         self._pipes: WeakSet[_Pipe] = WeakSet()
 
     def __repr__(self) -> str:
@@ -194,6 +195,10 @@ class MemoryTransport:
     def __repr__(self) -> str:
         return f"<MemoryTransport {self.address!r}>"
 
+    def _has_seen(self, genesis: Genesis, key: PeerId) -> bool:
+        """Return whether a key has run on this transport's network."""
+        return (genesis.network_id, key) in self.network._known_keys
+
     def parse_address(self, text: str) -> Address:
         """Convert a name to an address on this network. Raises UsageError if the name is empty or
         too long.
@@ -215,6 +220,7 @@ class MemoryTransport:
                 f"another peer is open at {self.address!r} on this network; give each peer its own "
                 "transport, such as network.transport()"
             )
+        self.network._known_keys.add((genesis.network_id, keypair.peer_id))
         endpoint = endpoints[address] = MemoryEndpoint(self.network, address, genesis, keypair)
         try:
             yield endpoint

@@ -14,7 +14,7 @@ import trio
 from support.hosted_laptops import crossing, final_prices, open_laptops
 from support.permissions import FILE_TICK_S, reset_permissions
 from support.repetition import release_except
-from support.trio_peers import keypair
+from support.trio_peers import keypair, rejoin_if_asked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -50,6 +50,7 @@ def copy_files(source, target, pattern):
 
 
 async def assert_signs_nothing(ann):
+    await rejoin_if_asked(ann)
     with trio.move_on_after(LONG_S):
         await ann.place(order("sell", 10), retry=True)
         pytest.fail(f"her final trades are now at {await final_prices(ann)}")

@@ -13,7 +13,7 @@ from support.virtual_time import virtual_time
 import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.finality.overlay.tunnels import Tunnels
-from gossipbook.finality.signing.first_state import FirstState
+from gossipbook.finality.signing.evidence import FileEvidence, FileState
 from gossipbook.services.health import problems, warnings
 
 pytestmark = pytest.mark.long
@@ -53,12 +53,8 @@ async def promote(group, name, *voters):
 async def test_undialable_guests_delay_only_a_member_that_recovers_its_log():
     async with market_of("home1", "home2") as group:
         await admit(group, "bob")
-        with (
-            patch(
-                "gossipbook.finality.signing.first_state.first_state", return_value=FirstState.JOIN
-            ),
-            patch("gossipbook.finality.signing.evidence.is_store_lost", return_value=False),
-        ):
+        just_joined = FileEvidence(FileState.NEW, is_folder=True)
+        with patch("gossipbook.finality.signing.components.FileEvidence", return_value=just_joined):
             assert await seconds_to_start(group, "bob") < 0.5  # as from a new member folder
         await group["bob"].place(limit("buy", 1))
         await group.tasks.close("bob")

@@ -12,7 +12,7 @@ import trio
 from support.scenario import limit
 from support.store_files import folder_in_memory
 from support.stored_peers import delete
-from support.trio_peers import keypair, until
+from support.trio_peers import as_unused, keypair, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -51,7 +51,7 @@ async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Pat
     """It is also the only witness, and votes again once it has recovered its history."""
     network = gb.MemoryNetwork(link=gb.Link(latency=(0.005, 0.02)))
     async with member(2, network) as bob, member(3, network):
-        async with first_machine(network, store) as alice:
+        async with first_machine(network, store, alone=True) as alice:
             for _ in range(5):
                 receipt = await alice.submit(limit())
             with trio.fail_after(30):
@@ -59,7 +59,10 @@ async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Pat
         delete(store)
         network.partition(["alice"])
         async with first_machine(network, store) as alice:
-            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"store was lost.*has heard from"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"store is empty.*`rejoin`"):
+                await alice.submit(limit())
+            alice.rejoin()
+            with pytest.raises(gb.OwnHeadUnconfirmed, match="has heard from"):
                 await alice.submit(limit())  # the others have not reconnected yet
             assert alice.entry_count == 0
             network.heal()
@@ -87,6 +90,6 @@ async def test_first_order_is_signed_at_once_if_no_earlier_log_is_expected(
 ) -> None:
     genesis = gb.Genesis("club", MARKETS, members, witnesses=[ALICE])
     kept = gb.SqliteStore(store) if in_file else gb.MemoryStore()
-    async with gb.open_peer(genesis, keypair(1), store=kept) as alice:
+    async with gb.open_peer(genesis, as_unused(keypair(1)), store=kept) as alice:
         with trio.fail_after(5):
             await alice.place(limit())

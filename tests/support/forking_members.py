@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import trio
 from support.laptops import Laptops, bid
+from support.trio_peers import as_unused
 from support.users_store import PickledStore
 
 import gossipbook as gb
@@ -107,7 +108,7 @@ async def open_members(root, *others, witnesses=("ann",), patient=False, users_s
         for place, name in enumerate(names):
             (root / name).mkdir()
             members.keys[name].save(root / name / "key")
-            await members.start(name, *names[:place], key=members.keys[name])
+            await members.start(name, *names[:place], key=as_unused(members.keys[name]))
         await trio.sleep(5)
         members.first = (await members.peers["bob"].place(bid(1), client_id=1)).receipt
         await members.settle()

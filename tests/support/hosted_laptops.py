@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import trio
 from campaigns.folders.machines import Machine, Process, without_sockets
 from support.permissions import FILE_TICK_S
+from support.trio_peers import rejoin_when_asked
 
 import gossipbook as gb
 from gossipbook.peer.folder import joining
@@ -25,7 +26,7 @@ async def final_prices(peer):
 
 
 class Laptops:
-    """Ann founds the market."""
+    """Ann founds the market. A witness that asks for the command `rejoin` gets it at once."""
 
     def __init__(self, folder, nursery):
         self.machines = [
@@ -38,6 +39,7 @@ class Laptops:
 
     async def run(self, machine, opening):
         await self._nursery.start(Process(machine, self._network).run, opening)
+        machine.process.start_soon(rejoin_when_asked, machine.process.peer)
         return machine.process.peer
 
     async def found(self, *guests, market=None):

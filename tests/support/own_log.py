@@ -34,7 +34,6 @@ class Harness:
                 is_confirmed=confirmed,
                 is_log_corrupt=False,
                 is_excluded=lambda: False,
-                lacks_votes=lambda: False,
             )
         else:
             guard = SigningGuard(own_id, replica, is_confirmed=confirmed)

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,9 @@ import gossipbook as gb
 from gossipbook.errors import ConnectionLost
 from gossipbook.finality.messages import decode_message, encode_message
 from gossipbook.gossip.framework.outbox import Message
+from gossipbook.peer import inspection
 from gossipbook.peer.connections import FRAME_PREFIX
+from gossipbook.peer.final.inspection import needs_rejoin
 from gossipbook.transport.interface import Connection
 
 POLL_S = 0.01
@@ -30,6 +32,26 @@ def keypair(number: int) -> gb.Keypair:
 def as_generated(key: gb.Keypair) -> gb.Keypair:
     key._pen.add(os.getpid())
     return key
+
+
+def as_unused(key: gb.Keypair) -> gb.Keypair:
+    """Give a key the empty usage record of a generated one, so that its empty store is not lost."""
+    key._networks = []
+    return key
+
+
+async def rejoin_when_asked(peer: gb.Peer) -> None:
+    """Stand by as a witness's operator, and give the command `rejoin` once the peer names it."""
+    with suppress(gb.GossipbookError):
+        await inspection.wait_until(peer, lambda: needs_rejoin(peer))
+        peer.rejoin()
+
+
+async def rejoin_if_asked(peer: gb.Peer) -> None:
+    """Wait until a peer has caught up, or else give the command `rejoin` once it names that."""
+    await inspection.wait_until(peer, lambda: peer.caught_up or needs_rejoin(peer))
+    if needs_rejoin(peer):
+        peer.rejoin()
 
 
 async def until(condition: Callable[[], bool], what: str, *, within_s: float = 30) -> None:

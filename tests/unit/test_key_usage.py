@@ -82,11 +82,17 @@ def test_corrupt_record_does_not_count(content):
 
 
 @pytest.mark.trio
-async def test_key_that_may_have_signed_is_saved_without_a_record():
-    used, saved_twice = gb.Keypair.generate(), gb.Keypair.load_or_create("first.key")
-    async with gb.open_peer(gb.Genesis("shop", [gb.Market("TEA")]), used):
+async def test_generated_key_is_saved_with_the_networks_in_which_it_has_run():
+    used, genesis = gb.Keypair.generate(), gb.Genesis("shop", [gb.Market("TEA")])
+    async with gb.open_peer(genesis, used):
         pass
-    others = used, saved_twice, gb.Keypair.load(KEY), gb.Keypair.from_seed(bytes(32))
+    used.save("used.key")
+    assert used_networks(Path("used.key")) == [genesis.network_id]
+
+
+def test_key_that_may_have_signed_is_saved_without_a_record():
+    saved_twice = gb.Keypair.load_or_create("first.key")
+    others = saved_twice, gb.Keypair.load(KEY), gb.Keypair.from_seed(bytes(32))
     for number, keypair in enumerate(others):
         keypair.save(f"{number}.key")
         assert used_networks(Path(f"{number}.key")) is None

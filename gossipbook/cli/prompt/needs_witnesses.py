@@ -7,7 +7,7 @@ import click
 import gossipbook as gb
 from gossipbook.cli.common.network_options import DEFAULT_NAME, as_options
 from gossipbook.peer import inspection
-from gossipbook.peer.core.needs_witnesses import GET_A_HOST, no_finality
+from gossipbook.peer.core.needs_witnesses import GET_A_HOST, REFUSALS, no_finality
 from gossipbook.peer.final.invitation import address_for_guests
 from gossipbook.transport.address import is_loopback, parse
 
@@ -21,6 +21,7 @@ REFUSED_COMMANDS = {
     ),
     **dict.fromkeys(("list", "halt", "reopen"), f"its markets are fixed; {GET_A_HOST}"),
     "withdraw": f"no approval is pending; {GET_A_HOST}",
+    "rejoin": REFUSALS["rejoin"],
 }
 """By command: what the lack of witnesses means for it, and the remedy."""
 

@@ -12,7 +12,7 @@ A key has one log at a time here, so a store that lacks some of it could fork th
 
 Modules, in reading order::
 
-    the start                 evidence.py, first_state.py
+    the start                 evidence.py, first_state.py, consent.py
     the double-sign check     guard.py, head_check.py, length_claims.py
     a lost store's log        redial_wait.py, store_recovery.py
     its votes and seals       vote_record.py, recovery_wait.py, roll_call.py

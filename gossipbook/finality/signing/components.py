@@ -5,7 +5,8 @@ from typing import NamedTuple
 
 from gossipbook.finality.gossip.components import WitnessGossip
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed
-from gossipbook.finality.signing.evidence import FileEvidence
+from gossipbook.finality.signing.consent import Consent
+from gossipbook.finality.signing.evidence import Evidence, FileEvidence, FileState
 from gossipbook.finality.signing.first_state import KeyFindings, examine
 from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.head_check import HeadCheck, Wait
@@ -32,6 +33,7 @@ class Queries(NamedTuple):
     """Returns whether a checkpoint is being fetched, which may contain our entries."""
     are_votes_unknown: Callable[[], bool]
     """Returns whether the key is a witness that does not know yet from which seal it votes."""
+    awaits_operator: Callable[[], bool]
     waits: Callable[[], Sequence[Wait]]
     expected_market: ExpectedMarket
 
@@ -55,15 +57,16 @@ class WitnessSigning(Signing):
     ) -> None:
         own_id, replica, peering = context.own_id, as_sealed(context.replica), gossip.peering
         self.keypair, stored = setup.keypair, setup.stored
-        has_addresses = len(peering.address_book) > 0
-        findings = examine(setup.start, files, own_id, stored, replica, has_addresses=has_addresses)
+        start, files = setup.start, files or FileEvidence(FileState.UNMARKED)
+        evidence = Evidence(start=start, files=files, key=own_id, stored=stored, replica=replica)
+        findings = examine(evidence, has_addresses=len(peering.address_book) > 0)
+        self.consent = Consent(start.rejoin or start.accept_loss, start.accept_loss)
         self.guard = ForkGuard(
             own_id,
             replica,
             is_confirmed=findings.signs_at_once,
             is_log_corrupt=findings.is_log_damaged,
             is_excluded=queries.is_excluded,
-            lacks_votes=lambda: self.store_recovery.record.has_no_votes,
         )
         own = OwnLog(
             setup.keypair,
@@ -77,14 +80,18 @@ class WitnessSigning(Signing):
             queries.expected_market,
             Reissues() if replica.genesis.continues is None else UnsealedEntries(replica, own_id),
         )
-        redial_wait = WitnessRedialWait(context, peering, findings)
+        redial_wait = WitnessRedialWait(
+            context, peering, findings, self.consent, queries.awaits_operator
+        )
         self.head_check = HeadCheck(
             context,
             gossip,
             findings=findings,
             own=own,
             redial_wait=redial_wait,
+            consent=self.consent,
             waits=queries.waits,
+            are_votes_unknown=queries.are_votes_unknown,
             is_syncing=queries.is_syncing,
         )
         store_recovery = WitnessStoreRecovery(

@@ -41,6 +41,7 @@ from gossipbook.errors import (
     PeerClosed,
 )
 from gossipbook.finality.replica.replica import SealedReplica
+from gossipbook.finality.signing.consent import ACCEPT_LOSS
 from gossipbook.gossip.signing.guard import (
     AWAIT_A_LINK,
     CHECK_ADDRESSES,
@@ -58,7 +59,7 @@ AWAIT_A_PEER = (
 
 LAST_MEMBER = (
     "The store shows no other member who could confirm it. If it is the latest copy, start once "
-    "with {option}"
+    "with alone=True (--alone)"
 )
 
 OTHER_COPY = (
@@ -92,12 +93,10 @@ class ForkGuard(SigningGuard):
         is_confirmed: bool,
         is_log_corrupt: bool,
         is_excluded: Callable[[], bool],
-        lacks_votes: Callable[[], bool],
     ) -> None:
         super().__init__(own_id, replica, is_confirmed=is_confirmed)
         self.is_log_corrupt = is_log_corrupt
         self._is_excluded = is_excluded
-        self._lacks_votes = lacks_votes
         self._fork_count = 0  # of the logs in which this process has signed
         self.has_copy_sealed = False
 
@@ -212,14 +211,14 @@ class ForkGuard(SigningGuard):
                 f"it: {details}. Keep the key and the store. Another peer must supply any missing "
                 "entries: start the peers that this one was last linked to, and pass their "
                 "addresses to --join. If only a folder's watermark records them, and they reached "
-                "nobody, start once with --accept-loss (accept_loss=True). Check first that all "
-                "members are linked to this peer, or else that a new order of each becomes final. "
-                "If no other peer is left, run `gossipbook continue`"
+                f"nobody, {ACCEPT_LOSS}. Check first that all members are linked to this peer, or "
+                "else that a new order of each becomes final. If no other peer is left, run "
+                "`gossipbook continue`"
             )
         sealed = self._replica.sealed
         has_history = sealed.number > self._replica.genesis.first_seal
         if remedy is None and has_history and [*(sealed.members or ())] == [self._own_id]:
-            remedy = self._last_members_remedy()
+            remedy = LAST_MEMBER
         elif remedy is None:
             remedy = CHECK_ADDRESSES if answers else AWAIT_A_PEER
         return OwnHeadUnconfirmed(
@@ -227,14 +226,6 @@ class ForkGuard(SigningGuard):
             "(signing one sequence number twice would fork it, and void orders): "
             f"{details}. {remedy}"
         )
-
-    def _last_members_remedy(self) -> str:
-        """Name the option that the next start accepts. A copy that has only watched its original
-        become the witness has no record of votes, and so counts as lost, which rules out ``alone``.
-        """
-        if self._lacks_votes():
-            return LAST_MEMBER.format(option="accept_loss=True (--accept-loss)")
-        return LAST_MEMBER.format(option="alone=True (--alone)")
 
     # ---------------------------------------------------------------- state changes
 

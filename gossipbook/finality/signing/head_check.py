@@ -38,6 +38,8 @@ from enum import Enum, auto
 from gossipbook.errors import GossipbookError, OwnHeadUnconfirmed
 from gossipbook.finality.gossip.components import WitnessGossip
 from gossipbook.finality.replica.replica import SealedReplica
+from gossipbook.finality.signing.consent import ACCEPT_LOSS, Consent
+from gossipbook.finality.signing.evidence import FileState
 from gossipbook.finality.signing.first_state import FirstState, KeyFindings, has_patient_market
 from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.length_claims import LengthClaims
@@ -68,6 +70,10 @@ UNCHECKED = (
 )
 LACKS_FIRST_STATE = "this peer has yet to fetch the first state of the continued network"
 KEEP_FOUNDER = "Keep the peer running from whose store the network was continued, and join it"
+NO_MEMBER = (
+    "Have a member run its peer, and join that. If none is left, and this is the key's latest "
+    f"store or its first start, {ACCEPT_LOSS}"
+)
 HAS_GAP = "a later entry of this key has arrived, and no link holds those before it"
 
 
@@ -158,20 +164,24 @@ class HeadCheck(FirstLink):
         findings: KeyFindings,
         own: OwnLog,
         redial_wait: WitnessRedialWait,
+        consent: Consent,
         waits: Callable[[], Sequence[Wait]],
+        are_votes_unknown: Callable[[], bool],
         is_syncing: Callable[[], bool],
     ) -> None:
         super().__init__(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
         self._access = gossip.access
         self._fetching = gossip.fetching
+        self._consent = consent
         self._waits = waits
+        self._are_votes_unknown = are_votes_unknown
         self.is_syncing = is_syncing
         self._first_state = first_state = findings.first_state
-        self._length_written = findings.length_written
+        self._stored_length, self._files = findings.length_written, findings.files
         self._proven_length = findings.earlier_runs.mark.proven_length
         if first_state is FirstState.RECOVER:  # also a copy that is not known to lack anything
             self._may_lack_entries = not findings.earlier_runs.have_settled
-        if first_state is FirstState.JOIN:  # a key that has just been made has signed nothing
+        if self._files.state is FileState.NEW:  # a key that has just been made has signed nothing
             self._began_empty = False
         self._paused_until_us: int | None = None
         self.awaits_only_claims = False
@@ -398,6 +408,11 @@ class HeadCheck(FirstLink):
         return self._replica.length_of(self._own_id)
 
     @property
+    def _length_written(self) -> int:
+        """The most entries that the store, the watermark or an earlier run shows of our key."""
+        return max(self._stored_length, 0 if self._consent.accepts_loss else self._files.log_length)
+
+    @property
     def _is_sole_witness(self) -> bool:
         """Whether all members depend on this peer, so that no single one may stop it."""
         return self._replica.sealed.sole_witness == self._own_id
@@ -460,7 +475,7 @@ class HeadCheck(FirstLink):
         """Return whether a pending dial deserves the grace period. If our log has just grown, or
         the store has none of it, any peer may hold more, even one at an unproven address.
         """
-        looks_unused = not self._length_written and self._first_state is not FirstState.JOIN
+        looks_unused = not self._length_written and self._files.state is not FileState.NEW
         if looks_unused or self._length > self._length_written:
             return bool(self._gossip.dialling.pending)
         return self._gossip.dialling.is_awaited
@@ -581,6 +596,8 @@ class HeadCheck(FirstLink):
             return remedy
         if self._length < self._proven_length and self._peering.links:
             return f"Join a peer that holds them. If none is left, see {STOPPED_RECOVERY}"
+        if self._is_sole_witness and self._are_votes_unknown():
+            return None if self._peering.member_links() else NO_MEMBER
         if self._redial_wait.has_no_limit:
             return f"The store was lost. {WAYS_OUT}"
         return None

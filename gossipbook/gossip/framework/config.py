@@ -288,8 +288,9 @@ class GossipConfig:
     rejoin_times_out: bool = True
     """Whether a peer that has lost its store in an open network with witnesses signs after 44 s,
     although no link has returned its log. If the key has signed before, that forks it. With False,
-    the peer waits until a link returns its log, or until it is started with ``alone=True``. Without
-    witnesses, signing is always safe, so that wait always ends.
+    the peer waits until a link returns its log, or until its operator accepts a loss. A sole
+    witness first awaits ``Peer.rejoin`` in either case. Without witnesses, signing is always safe,
+    so that wait always ends.
     """
 
     def __post_init__(self) -> None:

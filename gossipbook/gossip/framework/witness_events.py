@@ -144,10 +144,9 @@ _IF_SEALS_ARE_LOST = (
 )
 
 AWAIT_RECOVERY = (
-    "Start the other members, and wait: a witness that has lost its store votes again once it has "
-    "fetched their seals. If they all run, a router may keep one of them from that witness: run "
-    "`health` there, and follow its advice. "
-    "Use --alone only as its own start advises: otherwise that may change final trades. "
+    "Start the other members: a witness that has lost its store votes again once it has fetched "
+    "their seals. If they all run, it may await the command `rejoin`, or a member that a router "
+    "keeps from it: run `health` there, and follow its advice. "
     f"{_IF_SEALS_ARE_LOST}"
 )
 

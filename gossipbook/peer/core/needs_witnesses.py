@@ -29,6 +29,7 @@ REFUSALS = {
     "final_fills": _NOT_FINAL("use fills(), each time anew: a rollback can change any fill"),
     "bill": _NOT_FINAL("use position(market)"),
     "exposure": _NOT_FINAL("use orders and position, but a rollback can reopen a filled order"),
+    "rejoin": "a peer recovers by itself, and no old store voids an order",
     "approve": _FIXED,
     "invite": _FIXED,
     "wait_until_listed": _FIXED,

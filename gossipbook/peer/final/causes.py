@@ -60,8 +60,9 @@ class FinalCauses(Causes):
 
     @override
     def _cannot_sign(self, obstacle: GossipbookError) -> Cause:
-        is_unconfirmed = isinstance(obstacle, OwnHeadUnconfirmed) and self._protocol.is_linked
-        if is_unconfirmed and inspection.roll_call(self._peer) is not None:
+        roll_call = self._finality.recovery_wait.roll_call
+        is_announced = roll_call.awaits_operator or (self._protocol.is_linked and roll_call.missing)
+        if is_announced and isinstance(obstacle, OwnHeadUnconfirmed):
             return RECOVERY
         return super()._cannot_sign(obstacle)
 

@@ -170,9 +170,9 @@ class FinalLog(EventLog):
     def unfinished_recovery(self) -> None:
         self.warn_visibly(
             f"{self._own} is closing before its recovery as the sole witness is complete, so its "
-            "next start may need a member online before it can trade. Let that run until it has "
-            "caught up: await peer.wait_until_caught_up() without a timeout (`wait caught-up`), "
-            "and omit alone (--alone)"
+            "next start may need `rejoin` and a member online before it can trade. Let that run "
+            "until it has caught up: await peer.wait_until_caught_up() without a timeout (`wait "
+            "caught-up`), and omit alone (--alone)"
         )
 
     def trust_unchecked(self, checkpoint: str) -> None:

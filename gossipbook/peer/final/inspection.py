@@ -85,6 +85,18 @@ def roll_call(peer: PeerView) -> str | None:
     return None if finality is None else finality.recovery_wait.roll_call.notice()
 
 
+def needs_rejoin(peer: PeerView) -> bool:
+    """Return whether a witness names the command `rejoin` as the remedy for its wait."""
+    finality = peer.running.finality
+    return finality is not None and finality.recovery_wait.roll_call.needs_consent
+
+
+def awaits_operator(peer: PeerView) -> bool:
+    """Return whether a sole witness signs nothing until it is given the command `rejoin`."""
+    finality = peer.running.finality
+    return finality is not None and finality.recovery_wait.roll_call.awaits_operator
+
+
 def missing_own_seal(peer: PeerView) -> str | None:
     """Return the cause and the remedy, if a sole witness awaits a seal that its store has lost."""
     finality = peer.running.finality

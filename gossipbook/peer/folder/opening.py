@@ -114,7 +114,9 @@ async def join_market(
     The block begins once the peer is admitted, has caught up and can submit. Admission may need
     other witnesses, so use a timeout; the reason for a wait is logged as a warning. A member that
     has become the sole witness needs no other peer. Where a market is patient, nor does any member
-    whose folder is unchanged: if nobody answers, the block begins after a few seconds.
+    whose folder is unchanged: if nobody answers, the block begins after a few seconds. A sole
+    witness that must recover cannot submit before ``Peer.rejoin``, so pass ``rejoin=True`` once, or
+    use ``open_folder``.
 
     Raises UsageError if the inviter refuses or only a peer of another market answers, and
     NotAMember if the folder's key is retired. Raises Unreachable if the inviter does not answer a
@@ -156,9 +158,8 @@ async def open_folder(
     of a former sole witness, with a warning.
 
     If the folder was copied or its store is lost, a member signs nothing until the sole witness
-    has linked. The sole witness itself logs a warning, and waits until every member has linked
-    once, and at least 20 s. ``accept_loss=True`` ends either wait. A host's ``alone=True`` vouches
-    for a copy. Once a copy has run, do not open the original (docs/operations/recovery.md).
+    has linked. The sole witness itself logs a warning, and signs nothing until ``Peer.rejoin`` has
+    begun its recovery. Once a copy has run, do not open the original (docs/operations/recovery.md).
 
     Raises UsageError if the folder is missing or incomplete, and StoreError if another peer has it
     open. Other errors and closing are as for ``open_peer``.
@@ -174,8 +175,7 @@ async def open_folder(
 async def _resume(member: Member, transport: TlsTransport, **options: Any) -> AsyncIterator[Peer]:
     async with member.open_peer(transport=transport, **options) as peer:
         if advice := recovery_advice(peer, member):
-            text = "\n".join(advice).replace("--alone", "alone=True")
-            log.warning("%s", text.replace("--accept-loss", "accept_loss=True"))
+            log.warning("%s", "\n".join(advice))
         yield peer
 
 

@@ -24,6 +24,8 @@ UNLINKED_S = 20.0
 
 MAX_ADDRESSES_IN_ERROR = 3
 
+NO_PEER_TO_CALL = "join_market gives you no peer before that, so pass rejoin=True once"
+
 log = logging.getLogger("gossipbook.peer")
 
 
@@ -64,6 +66,8 @@ async def wait_until_ready(peer: Peer, member: Member) -> None:
         if isinstance(obstacle := peer.running.submit_obstacle(), IdentityForked):
             raise obstacle
         reason = reason_to_wait(peer, member)
+        if final_inspection.awaits_operator(peer):
+            reason = f"{reason}. {NO_PEER_TO_CALL}"
         if peer.peers():
             linked_s = trio.current_time()
         elif _is_other_market(peer, member):
@@ -82,7 +86,8 @@ def reason_to_wait(peer: Peer, member: Member) -> str:
         return split
     if wait := final_inspection.missing_handovers(peer) or final_inspection.recovery_wait(peer):
         return wait
-    if peer.peers() and (unheard := final_inspection.roll_call(peer)):
+    unheard = final_inspection.roll_call(peer)
+    if unheard and (peer.peers() or final_inspection.awaits_operator(peer)):
         return unheard
     if peer.peers():
         return str(peer.submit_obstacle) if peer.caught_up else "this peer is still catching up"

@@ -195,8 +195,13 @@ class Story:
     async def kill(self, machine: Machine) -> None:
         """Stop a peer without a word, and undo what it writes while it closes."""
         contents = {file: file.read_bytes() for file in machine.folder.iterdir()}
+        watermark = machine.folder / "store.watermark"
+        kept = machine.folder.with_suffix(".watermark")
+        kept.hardlink_to(watermark)  # written anew, it would show that it was restored
         machine.peer._driver.cut_off()
         await self.stop(machine)
+        kept.replace(watermark)
+        kept.unlink(missing_ok=True)  # a rename between links to one file leaves both
         for file, content in contents.items():
             if not (file.exists() and file.read_bytes() == content):
                 file.write_bytes(content)

@@ -36,6 +36,7 @@ from campaigns.crash.journal import Journal, Observations
 from campaigns.crash.recording import RecordingVerifier, record_votes
 from campaigns.crash.tasks import FINISHED, VIOLATED, Result, Task
 from campaigns.crash.trader import Trader
+from support.trio_peers import as_unused
 from trio.testing import MockClock
 
 import gossipbook as gb
@@ -200,6 +201,7 @@ class Process:
             start_s = VIRTUAL_EPOCH_S + self.task.number * PROCESS_S
             options["clock"] = lambda: start_s + trio.current_time()
         transport = self.network.transport(address)
+        keypair = as_unused(keypair)  # so that its first start need not be told from a loss
         return gb.open_peer(
             self.genesis, keypair, transport=transport, seed=self.task.seed, **options
         )

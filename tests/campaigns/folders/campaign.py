@@ -12,7 +12,7 @@ from campaigns.crash.scratch import scratch
 from campaigns.folders.judge import Judge, Violation
 from campaigns.folders.machines import without_sockets
 from campaigns.folders.market import Market
-from campaigns.folders.steps import BY_PATH, Story, draw_story, short_stories
+from campaigns.folders.steps import BY_PATH, WARY, Story, draw_story, short_stories
 from campaigns.folders.users import Users, give_addresses
 
 from gossipbook.testing.determinism import run_deterministically
@@ -28,7 +28,7 @@ _short_stories = cache(short_stories)
 
 def play_random_story(seed, *, replay=None):
     """Play the seed's story, or the story ``replay``."""
-    return play(Story.parse(replay) if replay else draw_story(seed))
+    return play(Story.parse(replay) if replay else _draw(seed))
 
 
 def play_short_story(seed):
@@ -39,8 +39,14 @@ def play_short_story(seed):
 
 def play_story_of_files(seed):
     """Play the seed's story with members who restart as `gossipbook peer` does."""
-    story = draw_story(seed)
+    story = _draw(seed)
     return play(replace(story, steps=(BY_PATH, *story.steps)))
+
+
+def _draw(seed):
+    """In half of the stories, the users say `rejoin` only as the manual advises."""
+    story = draw_story(seed)
+    return replace(story, steps=(WARY, *story.steps)) if seed % 2 else story
 
 
 def play(story):

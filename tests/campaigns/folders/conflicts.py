@@ -32,6 +32,8 @@ class Run:
     accepts_loss: bool
     must_hear_all: bool
     """Whether its folder has visibly changed, and its user has not accepted a loss."""
+    awaits_operator: bool
+    """Whether that is the sole witness's folder, and its user has not said `rejoin` yet."""
     began_s: float
     answers_s: dict[bytes, float] = field(default_factory=dict)
     """When each member first told it the length of its log."""

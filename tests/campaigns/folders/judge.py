@@ -171,6 +171,11 @@ class Judge:
 
     def _on_signature(self, signature):
         kind = "second seal" if signature.author == SEALS else "second entry"
+        process = signature.act.process
+        is_continued = process.peer is None or process.peer.genesis.continues is not None
+        is_unasked = process.is_running and self._run().awaits_operator and not is_continued
+        if is_unasked and signature.act.is_sole_witness:
+            self._fail(f"operator: {process} signs before it is told to rejoin")
         for earlier in self.signatures.add(signature):
             self._on_conflict(kind, earlier, signature.act)
 

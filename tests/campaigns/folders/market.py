@@ -15,6 +15,8 @@ from support.permissions import FILE_TICK_S, reset_permissions
 
 import gossipbook as gb
 from gossipbook.finality.signing.evidence import FileState
+from gossipbook.peer import inspection
+from gossipbook.peer.final.inspection import needs_rejoin
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.util.birth_time import birth_ns
@@ -45,6 +47,7 @@ class Market:
         self._chowned = set()  # since their last start
         self._behind_nat = set()
         self._opens_by_path = False
+        self._is_wary = False
         self._admissions = {}  # a late guest's first seal
 
     def note(self, text):
@@ -156,12 +159,14 @@ class Market:
 
     async def _run(self, machine, function, *arguments, **options):
         process = Process(machine, self._network)
+        must_hear_all = machine in self._in_doubt and not {"alone", "accept_loss"} & {*options}
         self.judge.runs[process] = Run(
             is_untouched=machine in self._untouched,
             is_untouched_former=machine in self._untouched_former,
             is_vouched_for="alone" in options,
             accepts_loss="accept_loss" in options,
-            must_hear_all=machine in self._in_doubt and not {"alone", "accept_loss"} & {*options},
+            must_hear_all=must_hear_all,
+            awaits_operator=must_hear_all and self.witness_names == [machine.member],
             began_s=process.began_s,
         )
         opening = function(
@@ -184,7 +189,20 @@ class Market:
         if machine in self._provably_old and "alone=True" in " ".join(process.warnings):
             raise Violation(f"alone: {process} is advised to start alone from an old store")
         self._provably_old.discard(machine)
+        if not self._is_wary:
+            process.start_soon(self._rejoin_when_asked, process)
         self.read_bills(process)
+
+    async def _rejoin_when_asked(self, process):
+        """Give the command at once, whoever is absent. A wary user first starts the others."""
+        with suppress(gb.GossipbookError):
+            await inspection.wait_until(process.peer, lambda: needs_rejoin(process.peer))
+            self.rejoin(process)
+
+    def rejoin(self, process):
+        self.note(f"{process} is told to rejoin")
+        self.judge.runs[process].awaits_operator = False
+        process.peer.rejoin()
 
     def _settle_chown(self, machine):
         """Count a chown as a change if the file system has no birth times.
@@ -322,6 +340,9 @@ class Market:
 
     async def by_path(self):
         self._opens_by_path = True
+
+    async def wary(self):
+        self._is_wary = True
 
     async def wait(self):
         await self.trade(RECOVERY_S + 2, is_quiet=True)

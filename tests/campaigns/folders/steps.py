@@ -52,6 +52,9 @@ WAIT = Step("wait")
 BY_PATH = Step("by_path")
 """From then on, each start gives ``open_peer`` a ``Keypair`` and the path of the store."""
 
+WARY = Step("wary")
+"""From then on, a sole witness is told to rejoin only once the others have been started."""
+
 
 @dataclass(frozen=True)
 class Story:

@@ -14,7 +14,9 @@ PATIENCE_S = 30.0
 """How long a user waits before taking a drastic remedy. That outlasts a recovery."""
 RESUME_S = 300.0
 NOT_A_MEMBER = re.compile("is not a member|as a non-member")
-IF_LATEST_COPY = re.compile(r"start once with (?P<option>alone|accept_loss)=True")
+IF_LATEST_COPY = re.compile(
+    r"(?:start once with |latest store or its first start, .*?)(?P<option>alone|accept_loss)=True"
+)
 OR_ALL_TRADE = "or else that a new order of each becomes final"
 WITNESS_REFUSED = "keeps refusing this sole witness"
 
@@ -149,7 +151,9 @@ class Users:
         others = [other.machine.member for other in self._members if other is not process]
         others += market.absent
         is_last_peer = not others and not process.peer.peers()
-        if "(NTP)" in said and is_stuck and machine.clock_offset_s:
+        if "type `rejoin` (" in now:  # all who are present run by now
+            market.rejoin(process)
+        elif "(NTP)" in said and is_stuck and machine.clock_offset_s:
             market.note(f"{machine.folder.name}'s clock is set")
             machine.clock_offset_s = 0
         elif WITNESS_REFUSED in said and has_waited and self._across_split(process):
@@ -170,7 +174,7 @@ class Users:
             await market.continue_network(machine)
         elif "reached nobody" in said and is_stuck and self._have_answered(process, others, said):
             await self._accept_loss(machine, "its last entries reached nobody")
-        elif "--accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
+        elif "accept-loss" in now and is_stuck and self._awaits_only_leavers(process):
             await self._accept_loss(machine, "those that it awaits are gone")
         elif (advice := IF_LATEST_COPY.search(said)) and is_stuck and not others:
             await self._start_latest_copy(machine, advice["option"])

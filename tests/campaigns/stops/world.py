@@ -11,6 +11,7 @@ from campaigns.folders.machines import Machine, Process, current_process, withou
 from campaigns.stops.cases import Form
 from campaigns.stops.judge import QUANTITIES, Judge
 from campaigns.stops.steps import stable_name
+from support.trio_peers import rejoin_if_asked
 
 import gossipbook as gb
 from gossipbook import key_usage
@@ -107,6 +108,7 @@ class World:
         async with self._open(self.ann) as peer:
             self.ann.process.peer = peer
             self._invite_if_host("ann", peer)
+            await rejoin_if_asked(peer)
             await peer.wait_until_caught_up()
             for client_id, quantity in enumerate(QUANTITIES[:orders], 1):
                 await _submit(peer, "sell", 50, quantity, client_id)
@@ -197,6 +199,7 @@ class World:
         if machine is not self.ann:
             if self.is_new_network or self.case.form != Form.PATH:
                 key = KEYS[machine.member]
+                key._networks = [] if self.is_new_network else None
         elif self.case.form != Form.PATH:
             key = gb.Keypair.load_or_create(key)
         return gb.open_peer(

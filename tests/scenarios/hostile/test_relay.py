@@ -7,7 +7,7 @@ import pytest
 import trio
 from support.repetition import release_except
 from support.scenario import limit
-from support.trio_peers import keypair, until
+from support.trio_peers import as_unused, keypair, until
 from support.virtual_time import real_time
 
 import gossipbook as gb
@@ -57,12 +57,14 @@ async def test_faulty_relay_causes_no_disagreement_and_no_false_blame(tamper, mo
         await send(leg, [data])
 
     async with AsyncExitStack() as stack:
-        opening = gb.open_peer(GENESIS, RELAY, transport=gb.TlsTransport("127.0.0.1:0"))
+        opening = gb.open_peer(GENESIS, as_unused(RELAY), transport=gb.TlsTransport("127.0.0.1:0"))
         relay = await stack.enter_async_context(opening)
         witnesses = []
         for key in WITNESSES:  # they do not listen, so only tunnels can link them
             transport = gb.TlsTransport()
-            opening = gb.open_peer(GENESIS, key, transport=transport, bootstrap=[relay.address])
+            opening = gb.open_peer(
+                GENESIS, as_unused(key), transport=transport, bootstrap=[relay.address]
+            )
             witnesses.append(await stack.enter_async_context(opening))
         await until(
             lambda: all(len(witness.links()) == 4 for witness in witnesses), "tunnels", within_s=60

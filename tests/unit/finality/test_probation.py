@@ -197,10 +197,20 @@ async def test_peers_in_touch_with_their_witness_refuse_strangers_in_the_handsha
         await club.start(ANN)
         bob = await club.start(BOB, ANN)
         await bob.wait_until_caught_up()
-        for number in ANN, BOB:
-            with pytest.raises(KeyRefused):
-                async with club.connect(EVE, number):
-                    pass
+        with pytest.raises(KeyRefused):
+            async with club.connect(EVE, BOB):
+                pass
+
+
+@pytest.mark.long
+async def test_sole_witness_refuses_a_stranger_in_the_handshake_once_it_has_shown_no_seal():
+    async with club_after_an_admission() as club:
+        await club.start(ANN)
+        await club.start(EVE, ANN)
+        await trio.sleep(0.5)
+        with pytest.raises(KeyRefused):
+            async with club.connect(EVE, ANN):
+                pass
 
 
 @pytest.mark.long

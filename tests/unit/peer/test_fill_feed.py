@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 import pytest
 import trio
 from support.scenario import limit
-from support.trio_peers import at_address, keypair
+from support.trio_peers import at_address, keypair, rejoin_if_asked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -193,6 +193,7 @@ async def test_cursor_does_not_skip_a_fill_after_a_loss_and_a_second_continuatio
     second = gb.continue_network(tmp_path / "ann.db", tmp_path / "2.network", accept_loss=True)
     async with open_host(network, second, store=store) as host:
         async with open_member(network, 2, second, store=tmp_path / "ann.db"):
+            await rejoin_if_asked(host)
             renewed = (await host.final_fills()).cursor
         await trade(host, host, "TWO", "with the lost trade's number")
     third = gb.continue_network(store, tmp_path / "3.network")

@@ -120,7 +120,7 @@ async def test_pruning_keeps_the_latest_client_id_and_those_of_open_orders(
     pair, alone = [limit("buy", 1), limit("buy", 2)], limit("buy", 3)
     latest = gb.LimitOrder("ONE", "sell", price=900, quantity=1, time_in_force="ioc")
     store = tmp_path / "store"
-    async with gb.open_peer(SEALED, keypair(1), store=store) as peer:
+    async with gb.open_peer(SEALED, keypair(1), store=store, alone=True) as peer:
         first = await peer.submit(pair, client_id=2)
         gone = await peer.submit(alone, client_id=3)
         await peer.submit([gb.CancelOrder(gone.order_id), gb.CancelOrder(first[0].order_id)])

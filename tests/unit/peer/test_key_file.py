@@ -91,28 +91,24 @@ async def test_key_gets_its_name_only_after_its_store_has_recorded_it():
 
 
 @virtual_time
-async def test_new_witnesses_are_told_at_once_what_to_pass_and_that_works(caplog):
+async def test_witnesses_with_copied_keys_are_told_how_to_begin_and_that_works(caplog):
     numbers = range(1, 5)
     shop = Shop(witnesses=[key(number).peer_id for number in numbers])
     for number in numbers:
         key(number).save(f"{number}.key")
 
-    async def start_all(stack, argument):
-        for number in numbers:
-            options = {"key_path": argument(f"{number}.key"), "store": f"{number}.db"}
-            peer = await stack.enter_async_context(shop.open(number, number % 4 + 1, **options))
-        return peer
+    async def start(stack, number):
+        files = {"key_path": f"{number}.key", "store": f"{number}.db"}
+        return await stack.enter_async_context(shop.open(number, number % 4 + 1, **files))
 
-    async with AsyncExitStack() as stack:
-        await start_all(stack, str)
-        assert "pass Keypair.load('4.key')" in caplog.text and trio.current_time() == 0
-        await trio.sleep(5)
-    for argument in (gb.Keypair.load, str):
+    for needs_command in True, False:
         async with AsyncExitStack() as stack:
-            peer = await start_all(stack, argument)
+            peers = [await start(stack, number) for number in numbers]
+            await trio.sleep(6)
+            assert [peer.rejoin() is not None for peer in peers] == [needs_command] * 4
             with trio.fail_after(10):
-                await peer.place(ORDER)
-    assert caplog.text.count("pass Keypair.load") == 4
+                await peers[-1].place(ORDER)
+    assert caplog.text.count("and then type `rejoin`") == 4
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ async def trade(peer, batches, pause_s=0):
 
 
 async def test_ledger_returns_pruned_and_recent_trades_after_a_restart(tmp_path):
-    async with gb.open_peer(ALONE, KEY, store=tmp_path / "a.db") as peer:
+    async with gb.open_peer(ALONE, KEY, store=tmp_path / "a.db", alone=True) as peer:
         trades = await trade(peer, 6)
         await peer.place(BATCH[:2])
         trades += peer.trades("ONE", 1)

@@ -1,10 +1,9 @@
-"""A key that is reopened without its store continues its log, or gets a warning before it signs."""
+"""A key that is reopened without its store continues its log, or waits before it signs."""
 
 import pytest
 import trio
 from support.scenario import GENESIS, limit
 from support.trio_peers import keypair
-from support.unconfigured import use_log_handlers
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -24,6 +23,8 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
     async with gb.open_peer(genesis, keypair(2), transport=at_bob, bootstrap=["alice"]) as bob:
         for seq in range(2):
             async with gb.open_peer(genesis, key, transport=at_alice) as alice:
+                if witness_count == 1:
+                    alice.rejoin()
                 receipt = await alice.submit(limit())
                 assert receipt.command_id.seq == seq
                 await bob.submit(limit())
@@ -37,20 +38,19 @@ async def test_reopened_key_continues_its_log(witness_count, is_new_process, tmp
 
 
 @pytest.mark.parametrize(
-    ("is_loaded", "options", "wait_s", "warns"),
+    ("is_loaded", "options", "is_unanswered"),
     [
-        (False, {}, 2, True),
-        (True, {}, 2, True),
-        (True, {"alone": True}, 0, False),
-        (True, {"transport": None}, 0, False),
-        (True, {"store": gb.MemoryStore}, 0, False),
+        (False, {}, True),
+        (True, {}, True),
+        (True, {"alone": True}, False),
+        (True, {"transport": None}, False),
+        (True, {"store": gb.MemoryStore}, False),
     ],
 )
 @pytest.mark.parametrize("witness_count", [0, 1])
-async def test_unanswered_start_with_witnesses_warns_even_without_logging(
-    witness_count, is_loaded, options, wait_s, warns, tmp_path, capsys
+async def test_unanswered_start_signs_after_two_seconds_only_without_witnesses(
+    witness_count, is_loaded, options, is_unanswered, tmp_path
 ):
-    use_log_handlers()
     key = gb.Keypair.load_or_create(tmp_path / "key")
     genesis = GENESIS.changed(witnesses=[keypair(2).peer_id] * witness_count)
     options = {"transport": gb.MemoryNetwork().transport(), **options}
@@ -58,9 +58,8 @@ async def test_unanswered_start_with_witnesses_warns_even_without_logging(
         options["store"] = options["store"]()
     async with gb.open_peer(genesis, key, **options) as peer:
         await peer.submit(limit())
-    assert "forks its log" not in capsys.readouterr().err
     key, start_s = gb.Keypair.load(tmp_path / "key") if is_loaded else key, trio.current_time()
     async with gb.open_peer(genesis, key, **options) as peer:
-        assert trio.current_time() - start_s == pytest.approx(wait_s)
-        assert ("forks its log" in capsys.readouterr().err) == (warns and witness_count > 0)
-        assert peer.can_submit
+        waited_s = trio.current_time() - start_s
+        assert waited_s == pytest.approx(2 if is_unanswered and not witness_count else 0)
+        assert peer.can_submit != (is_unanswered and witness_count > 0)

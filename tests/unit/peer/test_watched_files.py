@@ -17,6 +17,7 @@ from support.permissions import FILE_TICK_S, reset_permissions
 from support.protocol_driver import key
 from support.repetition import release_except
 from support.shop import ANN, BOB, ORDER, Shop, seconds_to_submit
+from support.trio_peers import rejoin_if_asked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
@@ -73,6 +74,7 @@ class Club(Shop):
     async def check_recovery(self):
         """Ann signs nothing until Bob is back, and her first final trade is still that with him."""
         async with self.ann() as ann, self.member(CAT):
+            await rejoin_if_asked(ann)
             with trio.move_on_after(120):
                 await ann.submit(order("sell", 10), retry=True)
                 pytest.fail("she has signed")
@@ -84,6 +86,7 @@ class Club(Shop):
     async def check_latecomer(self):
         """Ann signs nothing while only Cat runs, with an empty store."""
         async with self.ann() as ann, self.open(CAT, ANN):
+            await rejoin_if_asked(ann)
             with trio.move_on_after(60):
                 await ann.submit(order("sell", 10), retry=True)
                 pytest.fail("she has signed")
@@ -176,7 +179,7 @@ async def test_old_original_of_a_key_that_has_run_elsewhere_does_not_pass_for_ne
     DISK.rename("server")
     Path("laptop").rename(DISK)
     async with club.ann() as ann:
-        assert ann.running.is_store_lost
+        assert not ann.can_submit
     await club.check_recovery()
 
 
@@ -187,6 +190,8 @@ async def test_sole_witness_of_an_open_network_awaits_what_its_watermark_records
     accident, argument
 ):
     club = Club(is_open=True, argument=argument)
+    async with club.ann(alone=True):  # a key without a file is not known to be new
+        pass
     await club.trade()
     suffer(accident)
     with pytest.raises(gb.UsageError, match="older than its watermark"):
@@ -220,12 +225,13 @@ async def test_cancelled_start_does_not_vouch_for_a_copy():
 
 
 @virtual_time
-async def test_moved_store_is_told_to_start_alone_and_that_lasts(caplog):
+async def test_moved_store_is_told_to_rejoin_and_alone_vouches_for_it_for_good(caplog):
     club = Club()
     await club.trade()
     move_to_another_disk()
     async with club.ann() as ann:
-        assert "start once with --alone" in caplog.text and not ann.can_submit
+        await trio.sleep(0.1)
+        assert "type `rejoin`" in caplog.text and not ann.can_submit
     async with club.ann(alone=True) as ann:
         await ann.place(ORDER)
     async with club.ann() as ann, club.member(CAT):
@@ -329,10 +335,12 @@ async def test_key_without_a_record_begins_with_all_members_or_alone(has_all_mem
     club = Club()
     delete("*.networks")
     async with club.ann() as ann, club.member(BOB):
+        ann.rejoin()
         await trio.sleep(25)
-        assert not ann.can_submit and "never run, start once with --alone" in caplog.text
+        assert not ann.can_submit and "nothing shows that its key is new" in caplog.text
     if has_all_members:
         async with club.ann() as ann, club.member(CAT):
+            ann.rejoin()
             with trio.fail_after(25):
                 await ann.place(ORDER)
     else:
@@ -343,45 +351,57 @@ async def test_key_without_a_record_begins_with_all_members_or_alone(has_all_mem
 
 
 @virtual_time
-async def test_witness_that_has_got_its_seals_back_is_not_advised_to_start_alone(caplog):
+async def test_witness_that_has_got_its_seals_back_knows_that_its_key_has_run():
     club = Club()
     await club.trade()
     suffer("new disk with the key")
-    async with club.ann(), club.member(CAT):
+    async with club.ann() as ann, club.member(CAT):
         await trio.sleep(25)
-    assert "until it has heard from" in caplog.text and "has never run" not in caplog.text
+        assert "store was lost, restored or copied" in ann.submit_obstacle
 
 
-@pytest.mark.parametrize(("argument", "is_lost"), [(str, True), (gb.Keypair.load, False)])
+@pytest.mark.parametrize(("argument", "waits"), [(str, True), (gb.Keypair.load, False)])
 @virtual_time
-async def test_old_key_of_an_open_network_counts_as_new_unless_its_path_is_given(argument, is_lost):
+async def test_old_key_of_an_open_network_counts_as_new_unless_its_path_is_given(argument, waits):
     club = Club(is_open=True, argument=argument)
     age_key()
     async with club.ann() as ann:
-        assert ann.running.is_store_lost == is_lost
+        assert ann.can_submit != waits
 
 
 @pytest.mark.parametrize(
-    ("change", "is_open", "wait_s"),
-    [
-        (move_to_another_disk, False, 20),
-        (age_key, False, 20),
-        pytest.param(move_to_another_disk, True, 44, marks=pytest.mark.release),
-    ],
+    ("is_open", "wait_s"), [(False, 20), pytest.param(True, 44, marks=pytest.mark.release)]
 )
 @virtual_time
-async def test_doubtful_key_begins_after_a_wait_although_a_member_never_comes(
-    change, is_open, wait_s
-):
-    club = Club(is_open=is_open)
-    change()
+async def test_old_key_begins_after_a_wait_although_a_member_never_comes(is_open, wait_s):
+    club = Club(is_open=is_open, argument=str)
+    age_key()
     config = gb.GossipConfig(rejoin_times_out=False)
-    async with club.ann(config=config):  # a first attempt finds nobody
-        await trio.sleep(10)
     async with club.ann(config=config) as ann, club.member(BOB):
         with trio.fail_after(wait_s + 5):
             await ann.place(ORDER)
-    assert trio.current_time() > 10 + wait_s - 1
+    assert trio.current_time() > wait_s - 1
+
+
+@virtual_time
+async def test_first_start_of_an_old_key_that_finds_nobody_can_be_repeated():
+    club = Club()
+    age_key()
+    async with club.ann():
+        await trio.sleep(10)
+    async with club.ann() as ann, club.member(BOB):
+        await ann.place(ORDER)
+
+
+@virtual_time
+async def test_old_key_records_its_network_in_its_first_run():
+    club = Club()
+    age_key()
+    async with club.ann() as ann, club.member(BOB):
+        await ann.place(ORDER)
+    delete("ann.[dw]*")
+    async with club.ann() as ann:
+        assert "store was lost, restored or copied" in ann.submit_obstacle
 
 
 @pytest.mark.parametrize("argument", [str, gb.Keypair.load], ids=["new", "copied"])
@@ -398,7 +418,9 @@ async def test_three_of_four_new_witnesses_begin_to_vote_after_a_lonely_start(ar
 
     async with start(0):
         await trio.sleep(5)
-    async with start(0) as first, start(1), start(2):
+    async with start(0) as first, start(1) as second, start(2) as third:
+        if argument is not str:
+            assert first.rejoin() and second.rejoin() and third.rejoin()
         with trio.fail_after(15):
             await first.place(ORDER)
 

@@ -74,6 +74,19 @@ async def join(session: SessionState, addresses: tuple[str, ...]) -> Answer:
 
 
 @click.command(cls=Command)
+@click.option("--accept-loss", is_flag=True, help="Give up on members that are gone for good.")
+async def rejoin(session: SessionState, accept_loss: bool) -> Answer:
+    """Let this peer recover a lost, restored or copied store.
+
+    A sole witness signs nothing until then. First have the members that were last online run their
+    peers. `wait caught-up` waits for the recovery, and `health` shows whom it still awaits.
+    """
+    risk = session.peer.rejoin(accept_loss=accept_loss)
+    text = risk or "this peer's store is not in doubt, so it has nothing to recover"
+    return Answer([Line(text)], {"recovering": risk is not None, "risk": risk})
+
+
+@click.command(cls=Command)
 async def status(session: SessionState) -> Answer:
     """Show this peer's state and counters."""
     return answer_status(session.peer, session.store)

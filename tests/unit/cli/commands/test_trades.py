@@ -134,7 +134,7 @@ def test_symbol_is_escaped_against_formula_injection(
 ) -> None:
     async def main() -> None:
         genesis = gb.Genesis("odd", [gb.Market(symbol)], [ALICE], witnesses=[ALICE])
-        async with gb.open_peer(genesis, keypair(1), store=tmp_path / "me.db") as peer:
+        async with gb.open_peer(genesis, keypair(1), store=tmp_path / "me.db", alone=True) as peer:
             await deal(peer, peer, "buy", "1", "1", market=symbol)
 
     in_virtual_time(main)

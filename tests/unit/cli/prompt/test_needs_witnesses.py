@@ -21,6 +21,7 @@ REFUSED = [
     "invite",
     "revoke",
     *[line.split()[0] for line in APPROVALS],
+    "rejoin",
 ]
 
 either_network = pytest.mark.parametrize("genesis", [OPEN, CLOSED], ids=["open", "closed"])

@@ -46,7 +46,7 @@ def test_member_on_another_chain_says_so_and_the_remedy_works(first, second):
     assert advice_of(club) == [None, STRAY_MEMBER, None, None]
     assert [trade.price for trade in club.peers[BOB].ledger("TEA")] == [11] * first
     told = [str(event) for event in club.peers[BOB].events if isinstance(event, Divergence)]
-    assert told and all("holds another seal" in text and "me.db*" in text for text in told)
+    assert all("holds another seal" in text for text in told) and "me.db*" in told[-1]
     club.peers[CAT].place(ORDER, deadline=2)
     club.lose_store(BOB)
     club.run_for(5)

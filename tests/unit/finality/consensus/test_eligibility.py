@@ -165,6 +165,7 @@ async def test_recovery_waits_for_the_recorded_seal_beyond_any_timeout(tmp_path)
         gb.open_peer(pair, KEYS[HOST], transport=network.transport("ann"), store=store) as ann,
         gb.open_peer(pair, KEYS[BOB], transport=network.transport(), bootstrap=["ann"]) as bob,
     ):
+        ann.rejoin()
         await trio.sleep(5)
         await bob.submit(ORDER)
         await trio.sleep(60)

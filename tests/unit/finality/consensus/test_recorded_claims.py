@@ -28,9 +28,10 @@ class Witnesses(Shop):
         for store in self.stores.values():
             store.parent.mkdir()
 
-    def start(self, number, *, rejoin=True):
+    def start(self, number, *, is_first=False):
         others = sorted({*self.stores, MEMBER} - {number})
-        return self.open(number, *others, store=self.stores[number], rejoin=rejoin)
+        option = {"alone": True} if is_first else {"rejoin": True}
+        return self.open(number, *others, store=self.stores[number], **option)
 
     def back_up(self):
         for number, store in self.stores.items():
@@ -59,7 +60,7 @@ async def seconds_to_finalize(peer):
 async def stop_during_the_members_delivery(shop, how, *, member_late_s):
     store = gb.MemoryStore()
     async with shop.open(MEMBER, ANN, BOB, store=store) as member:
-        async with shop.start(ANN, rejoin=False) as ann, shop.start(BOB, rejoin=False) as bob:
+        async with shop.start(ANN, is_first=True) as ann, shop.start(BOB, is_first=True) as bob:
             await place(ann, 3)
             await place(bob, 2)
         shop.back_up()
@@ -103,7 +104,7 @@ async def test_members_claim_outlasts_restarts_until_one_run_has_waited(
 @virtual_time
 async def test_seals_of_another_witnesss_backup_are_no_claim(how, tmp_path):
     shop = Witnesses(tmp_path, ANN, BOB)
-    async with shop.start(ANN, rejoin=False) as ann, shop.start(BOB, rejoin=False):
+    async with shop.start(ANN, is_first=True) as ann, shop.start(BOB, is_first=True):
         await place(ann, 40)
     shop.back_up()
     shop.lose(ANN, how)
@@ -121,9 +122,9 @@ async def test_seals_of_another_witnesss_backup_are_no_claim(how, tmp_path):
 async def test_order_before_the_last_witness_has_returned_is_no_claim(tmp_path):
     shop = Witnesses(tmp_path, ANN, BOB, CAT)
     async with (
-        shop.start(ANN, rejoin=False) as ann,
-        shop.start(BOB, rejoin=False),
-        shop.start(CAT, rejoin=False),
+        shop.start(ANN, is_first=True) as ann,
+        shop.start(BOB, is_first=True),
+        shop.start(CAT, is_first=True),
     ):
         await place(ann, 5)
     shop.back_up()

@@ -295,7 +295,7 @@ def test_peer_that_is_behind_does_not_advise_the_last_resort():
 
 
 def test_sole_witness_with_a_lost_store_is_advised_to_wait_for_the_members():
-    assert stall_of([LOST], 1).remedy.startswith("Start the other members, and wait")
+    assert stall_of([LOST], 1).remedy.startswith("Start the other members: a witness")
 
 
 def test_sole_witness_seals_soon_after_her_slow_clock_is_set_right():

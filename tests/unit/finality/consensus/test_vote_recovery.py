@@ -42,7 +42,7 @@ def test_witness_that_rejoins_does_not_take_the_network_for_new(witnesses, quoru
     assert "lost the record of its votes" in str(club.peers[B].stall)
 
 
-def test_new_network_starts_with_a_quorum_and_without_any_option():
+def test_new_network_starts_with_a_quorum_whose_operators_rejoin():
     club = Club(4, witnesses=4)
     club.crash(Z)
     club.lose_store(A, B, C, rejoin=False)

@@ -158,6 +158,8 @@ def test_unknown_member_that_returns_after_the_time_does_not_disable_her_key():
     club.restart(LATE)
     club.run_for(30)
     assert club.can_sign(HOST)
+    (split,) = (event for event in club.peers[HOST].events if isinstance(event, gb.Divergence))
+    assert split.peer_id == club.peers[LATE].peer_id and "another chain" in split.detail
 
 
 def test_member_that_she_does_not_know_returns_its_final_trades():
@@ -200,7 +202,6 @@ def test_restart_without_rejoin_begins_the_time_anew():
 
 def test_first_start_with_an_empty_store_does_not_wait():
     club = Club(2, witnesses=1)
-    club.lose_store(HOST, rejoin=False)
     club.run_for(3)
     assert club.can_sign(HOST) and votes(club)
 

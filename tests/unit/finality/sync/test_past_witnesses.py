@@ -43,8 +43,8 @@ class Club(Laptops):
     async def assert_bob_awaits(self, names):
         await trio.sleep(LONG_S)
         process = self.bob.process
-        (notice,) = [text for text in process.warnings if "sole witness's store was" in text]
-        assert f"heard from {names};" in notice and "--accept-loss" in notice
+        (notice,) = [text for text in process.warnings if "until it has heard from" in text]
+        assert f"heard from {names};" in notice and "rejoin accept-loss" in notice
         assert why_behind(process.peer) == f"not caught up: {notice}"
 
 
@@ -102,7 +102,7 @@ async def test_join_market_returns_once_the_past_witness_has_no_later_seal(tmp_p
         club.bob.delete_store()
 
         async def join():
-            await club.join_without_inviter(club.bob, bootstrap=[club.cat.address])
+            await club.join_without_inviter(club.bob, bootstrap=[club.cat.address], rejoin=True)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(join)
@@ -148,7 +148,7 @@ async def test_long_list_of_names_is_cut(tmp_path, monkeypatch):
     async with open_club(tmp_path) as club:
         await club.stop(club.cat, club.bob)
         club.bob.folder = club.copy(club.bob, "moved")
-        assert "heard from ann, and 1 more;" in why_behind(await club.start(club.bob))
+        assert "heard from ann, and 1 more;" in why_behind(await club.start(club.bob, rejoin=True))
 
 
 @pytest.mark.parametrize("accept_loss", [False, True])
@@ -185,5 +185,5 @@ async def test_wait_for_a_running_member_behind_a_router_is_explained_at_both_en
         await trio.sleep(3 * LONG_S)
         remedy = cluster.peers[0].stall.remedy
         assert remedy.index("router") < remedy.index("`health`") < remedy.index("continue")
-        with pytest.raises(gb.UsageError, match=r"a router keeps them.*--accept-loss"):
+        with pytest.raises(gb.UsageError, match=r"a router keeps them.*rejoin accept-loss"):
             await Session(cluster.peers[last]).answer("health")

@@ -29,4 +29,4 @@ def test_stall_counts_linked_witnesses_only_if_more_links_would_help(
 def test_lost_votes_hide_no_other_remedy(cause, advice):
     witnesses = (WitnessStatus(bytes(32)), WitnessStatus(bytes([1] * 32), "lost votes"))
     remedy = FinalityStalled(present=1, needed=2, witnesses=witnesses, cause=cause).remedy
-    assert remedy.startswith(advice or "Start the other members") and "--alone" in remedy
+    assert remedy.startswith(advice or "Start the other members") and "`rejoin`" in remedy

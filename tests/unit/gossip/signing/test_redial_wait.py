@@ -92,6 +92,18 @@ async def test_wait_without_a_limit_is_announced_once_although_nobody_is_linked(
 
 
 @virtual_time
+async def test_accepted_loss_gives_a_wait_without_a_limit_its_end(tmp_path):
+    shop = Shop(**WITNESSED)
+    files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
+    key(ANN).save(files["key_path"])
+    async with shop.open(VISITOR, ANN), shop.open(ANN, VISITOR, **files) as ann:
+        await trio.sleep(100)
+        assert "type `rejoin accept-loss`" in ann.submit_obstacle
+        ann.rejoin(accept_loss=True)
+        assert await seconds_to_submit(ann) < 45
+
+
+@virtual_time
 async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
     shop = Shop(**WITNESSED)
     files = {"key_path": tmp_path / "ann.key", "store": gb.MemoryStore(), "config": PATIENT}
@@ -99,7 +111,7 @@ async def test_alone_ends_a_wait_without_a_limit_for_good(tmp_path):
     async with shop.open(VISITOR, ANN):
         async with shop.open(ANN, VISITOR, **files) as ann:
             await trio.sleep(100)
-            assert "--alone" in ann.submit_obstacle
+            assert "signs nothing until a peer returns its log" in ann.submit_obstacle
         async with shop.open(ANN, VISITOR, alone=True, **files) as ann:
             assert await seconds_to_submit(ann) < 1
             await trio.sleep(1)

@@ -150,8 +150,9 @@ async def test_backup_does_not_trust_the_echo_of_its_own_entry(is_restarted, tmp
 
 @pytest.mark.parametrize("signs", [False, True])
 @virtual_time
-async def test_start_without_rejoin_clears_the_mark_only_by_signing(signs, witnesses):
-    shop, store = Shop(witnesses=witnesses), gb.MemoryStore()
+async def test_start_without_rejoin_clears_the_mark_only_by_signing(signs):
+    """With witnesses, such a start resumes the recovery."""
+    shop, store = Shop(), gb.MemoryStore()
     async with shop.open(VISITOR):
         assert not await run_for(2, shop.open(ANN, VISITOR, store=store, rejoin=True))
         async with shop.open(ANN, store=store) as ann:

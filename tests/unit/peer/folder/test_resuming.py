@@ -113,9 +113,12 @@ async def test_copy_of_the_successors_folder_signs_only_if_told_to(impatient, ca
     for _ in "first start", "next start, though no member has confirmed the log":
         async with gb.open_folder("copy") as bob:
             assert not bob.can_submit
-    assert "was copied" in caplog.text and "start once with alone=True" in caplog.text
-    with pytest.raises(gb.Unreachable, match="have the other members resume") as raised:
+    assert "was copied" in caplog.text and "type `rejoin`" in caplog.text
+    assert "alone" not in caplog.text
+    with pytest.raises(gb.Unreachable, match="pass rejoin=True once"):
         await trade(gb.join_market(invitation, "copy"))
+    with pytest.raises(gb.Unreachable, match="have the other members resume") as raised:
+        await trade(gb.join_market(invitation, "copy", rejoin=True))
     assert "invitation" not in str(raised.value)  # which only he could issue
     await trade(gb.join_market(invitation, "copy", alone=True))
     await trade(gb.join_market(invitation, "copy"))
@@ -125,7 +128,7 @@ async def test_restart_does_not_end_the_wait_of_a_copy_for_absent_members(monkey
     monkeypatch.setattr(recovery_wait, "RECOVERY_WAIT_US", 600_000_000)
     await handed_over("cat")
     await copy("bob", "copy")
-    async with gb.open_folder("copy") as bob, start("ann"):
+    async with gb.open_folder("copy", rejoin=True) as bob, start("ann"):
         await until(lambda: bob.running.awaits_only_recovery, "ann has confirmed his log")
     async with gb.open_folder("copy") as bob:
         assert bob.running.findings.first_state is FirstState.RECOVER  # cat may hold later seals
@@ -140,6 +143,7 @@ async def test_successor_without_a_watermark_recovers_once_and_is_told_why(caplo
             assert not bob.can_submit
         assert "with an earlier release" in caplog.text and "was copied" not in caplog.text
     async with gb.open_folder("bob") as bob, start("ann"):
+        bob.rejoin()
         await place(bob)
     await trade(gb.open_folder("bob"))
 
@@ -153,6 +157,7 @@ async def test_successor_recovers_a_lost_store_from_the_members_who_dial_him(cap
         assert not bob.can_submit and "is lost" in caplog.text
         assert "move" not in caplog.text  # his key is in use
         async with start("ann"):
+            bob.rejoin()
             await place(bob)
             assert len(bob.orders()) == 2
     await trade(gb.open_folder("bob"))
