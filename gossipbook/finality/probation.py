@@ -19,6 +19,10 @@ admission, he sends her nothing but requests, and her link neither delays nor en
 
 A key that answers without a proof is refused in the handshake for a while, as is every unknown key
 at a peer that is in touch with its witnesses. The refusal tells the key's user what is wrong.
+
+If a copy of a sole witness's store has run and admitted a guest, that guest's seal may be the only
+sign of it (``consensus/chain_splits.py``). So a sole witness looks at the seal too, but only to
+report it. A link would let the guest prove a fork of the witness's log, which disables that key.
 """
 
 from collections.abc import Callable
@@ -26,6 +30,7 @@ from dataclasses import dataclass, field
 
 from gossipbook.errors import RemoteError
 from gossipbook.finality.component import FinalityComponent
+from gossipbook.finality.consensus.chain_splits import ChainSplits
 from gossipbook.finality.consensus.messages import GetSeals, Seals
 from gossipbook.finality.overlay.access import WitnessAccess
 from gossipbook.finality.sync.state_sync import GetChunk, GetHandovers, Handovers
@@ -84,11 +89,18 @@ class Probation(FinalityComponent):
     """Holds back the connections of unknown keys, until ``Peering`` can accept or refuse them."""
 
     def __init__(
-        self, context: Context, *, peering: Peering, access: WitnessAccess, codec: Codec
+        self,
+        context: Context,
+        *,
+        peering: Peering,
+        access: WitnessAccess,
+        splits: ChainSplits,
+        codec: Codec,
     ) -> None:
         super().__init__(context)
         self._peering = peering
         self._access = access
+        self._splits = splits
         self._codec = codec
         self.open_link: Callable[[LinkUp], None] = lambda _: None
         self.receive: Callable[[Received], object] = lambda _: None
@@ -103,7 +115,7 @@ class Probation(FinalityComponent):
             return False
         if self._outbox.now_us < self._refused_until_us.get(peer_id, 0):
             return False
-        return not self._reaches_every_quorum()
+        return self._sole_witness.is_this_peer or not self._reaches_every_quorum()
 
     def _reaches_every_quorum(self) -> bool:
         """Return whether each seal has a signer that is linked to us, or is this peer."""
@@ -162,7 +174,7 @@ class Probation(FinalityComponent):
             except RemoteError:
                 is_proven = False
                 candidate.awaited.clear()
-            if is_proven:
+            if is_proven and not self._sole_witness.is_this_peer:
                 self._outbox.withholds = self._is_withheld
                 self._access.on_later_seal_proven(candidate.up.peer_id)
                 self.end(received.link)
@@ -173,7 +185,7 @@ class Probation(FinalityComponent):
         """Handle an awaited message, and return whether it is a proof. Raises RemoteError."""
         message = self._codec.decode(received.data, max_size=self._config.max_frame_bytes)
         if isinstance(message, Seals):
-            return self._has_later_seal(message)
+            return self._has_later_seal(candidate.up.peer_id, message)
         if isinstance(message, Handovers):
             return self._has_later_checkpoint(message)
         assert isinstance(message, Compare)
@@ -185,13 +197,19 @@ class Probation(FinalityComponent):
             self._outbox.send(received.link, GetHandovers(first_seal))
         return False
 
-    def _has_later_seal(self, message: Seals) -> bool:
+    def _has_later_seal(self, peer_id: PeerId, message: Seals) -> bool:
+        """An earlier seal proves nothing, unless it is on another chain, which is reported."""
         sealed, network_id = self._replica.sealed, self._replica.genesis.network_id
         data, votes = message.seals[-1]
         final = FinalSeal(Seal.decode(data, network_id), unpack_votes(votes))
         witnesses, quorum = sealed.membership.witnesses, sealed.membership.quorum
         is_certified = final.is_certified(witnesses, quorum, network_id)
-        return is_certified and final.seal.number > sealed.number
+        is_later = final.seal.number > sealed.number
+        is_by_a_copy = is_later and self._sole_witness.is_this_peer
+        is_other = is_by_a_copy or self._splits.retains_other(final.seal.number, final.seal.id)
+        if is_certified and is_other:
+            self._splits.on_other_chain(peer_id, final.seal.number)
+        return is_certified and is_later
 
     def _has_later_checkpoint(self, message: Handovers) -> bool:
         """The first checkpoint after our seal is signed by the witnesses that we know."""

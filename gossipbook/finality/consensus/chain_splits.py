@@ -2,10 +2,13 @@
 
 That takes a third of the witnesses, or one with a majority quorum. In practice it is a sole witness
 that has run from two copies of its store, or has recovered without a member. No seal replaces one
-of ours. But a peer that is cut off from the market by the split says so, with the remedy.
+of ours. But each peer that meets the other chain says so, with the remedy.
 
 The proof is a certified seal that differs from ours of the same number, or that follows another
-parent. A peer that receives one answers with its own latest seal, which gives the sender its proof.
+parent. Chains of equal length exchange no seals, so a peer also asks for one whose id differs in a
+link's comparison. A peer that receives a proof answers with its own latest seal, which gives the
+sender its proof. A key that only the other chain has admitted shows its seal on probation
+(``finality/probation.py``).
 
 A split can also *strand* our log. We signed an entry that depends on a key which was a member only
 on the abandoned chain. The entry is never delivered, and neither is any later one, so only a
@@ -15,13 +18,13 @@ warning can tell the user why the orders do not become final.
 from gossipbook.errors import ProtocolViolation
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.events import STRAY_MEMBER, STRAY_WITNESS, Divergence
+from gossipbook.gossip.framework.events import STRAY_MEMBER, STRAY_PEER, STRAY_WITNESS, Divergence
 from gossipbook.gossip.framework.interface import LinkId, Warn
 from gossipbook.gossip.overlay.access import Access
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.pings import Pings
-from gossipbook.identity import short
+from gossipbook.identity import PeerId, short
 from gossipbook.log.ids import key_of_log
 from gossipbook.log.seal import FinalSeal, Seal, unpack_votes
 
@@ -33,7 +36,8 @@ class ChainSplits(FinalityComponent):
         super().__init__(context)
         self._peering = peering
         self._split_at: dict[LinkId, int] = {}  # a seal number at which the chains differ
-        self._has_reported = False
+        self._is_announced = False  # that this peer is stray
+        self._has_met_other_chain = False
         peering.link_lost_callbacks.append(self.remove)
 
     def __contains__(self, link: Link) -> bool:
@@ -55,15 +59,17 @@ class ChainSplits(FinalityComponent):
             return None
         return STRAY_WITNESS if self._sole_witness.is_this_peer else STRAY_MEMBER
 
+    def retains_other(self, number: int, seal_id: bytes) -> bool:
+        """Return whether we retain a seal with this number, and another id."""
+        retained = self._replica.seals
+        index = len(retained) - 1 - (self._replica.sealed.number - number)
+        return 0 <= index < len(retained) and retained[index].seal.id != seal_id
+
     def contradicts_retained(self, seal: Seal, votes: bytes) -> bool:
         """Return whether the present witnesses have certified this seal, although we retain another
         with its number. Former witnesses could sign anything. Raises RemoteError for forged votes.
         """
-        retained = self._replica.seals
-        index = len(retained) - 1 - (self._replica.sealed.number - seal.number)
-        if not 0 <= index < len(retained) or retained[index].seal.id == seal.id:
-            return False
-        return self.is_certified(seal, votes)
+        return self.retains_other(seal.number, seal.id) and self.is_certified(seal, votes)
 
     def is_certified(self, seal: Seal, votes: bytes) -> bool:
         """Return whether the present witnesses have certified this seal. Raises RemoteError for
@@ -81,6 +87,14 @@ class ChainSplits(FinalityComponent):
         """Record that a link has proven another seal with this number than ours."""
         self._split_at[link.id] = number
         self._report()
+        self.on_other_chain(link.peer_id, number)
+
+    def on_other_chain(self, peer_id: PeerId, number: int) -> None:
+        """Report a proven split that leaves this peer with the market. That is done only once,
+        because anybody can repeat the proof.
+        """
+        if not self._has_met_other_chain:
+            self._emit(peer_id, number, STRAY_PEER)
 
     def remove(self, link: Link) -> None:
         """Forget a link that has closed, or has extended our chain after all."""
@@ -94,18 +108,15 @@ class ChainSplits(FinalityComponent):
 
     def _report(self) -> None:
         """Emit a ``Divergence`` when this peer becomes stray."""
-        advice, has_reported = self.advice, self._has_reported
-        self._has_reported = advice is not None
-        if advice is not None and not has_reported:
+        advice, was_announced = self.advice, self._is_announced
+        self._is_announced = advice is not None
+        if advice is not None and not was_announced:
             link_id, number = next(iter(self._split_at.items()))
-            self._outbox.emit(
-                Divergence(
-                    status="unresolved",
-                    peer_id=self._peering.links[link_id].peer_id,
-                    cut=number,
-                    detail=advice,
-                )
-            )
+            self._emit(self._peering.links[link_id].peer_id, number, advice)
+
+    def _emit(self, peer_id: PeerId, number: int, advice: str) -> None:
+        self._has_met_other_chain = True
+        self._outbox.emit(Divergence("unresolved", peer_id, number, detail=advice))
 
 
 STRANDED = (

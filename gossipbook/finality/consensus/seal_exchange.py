@@ -37,6 +37,7 @@ from gossipbook.gossip.overlay.flow_control import (
 from gossipbook.gossip.overlay.link import Link, PerLink
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.log.seal import FINAL, SKIP, FinalSeal, Seal, pack_votes, unpack_votes
+from gossipbook.replica.divergence.cuts import Cut
 
 MAX_AHEAD = 256
 """How far beyond our latest seal number we request and buffer seals."""
@@ -103,6 +104,11 @@ class SealExchange(FinalityComponent):
             self._request_awaited_seal(link)
             return True
         return False
+
+    def on_cut(self, link: Link, cut: Cut) -> None:
+        """Ask a link for its proof, if it reports another seal than the one that we retain."""
+        if self._splits.retains_other(cut.number, cut.frontier_root) and link not in self._splits:
+            self._outbox.send(link.id, GetSeals(cut.number - 1))
 
     # ---------------------------------------------------------------- serving
 
@@ -279,14 +285,17 @@ class SealExchange(FinalityComponent):
         return True
 
     def _compare_with_awaited(self, link: Link, seal: Seal, votes: bytes) -> None:
-        """Record a split if this seal contradicts the one that is decided, but not committed."""
+        """Record a split if this seal contradicts the one that is decided, but not committed, or if
+        that one has been decided on another chain.
+        """
         decided = self._voting.decided()
         if decided is None or seal.number != self._voting.number:
             return
         self._compared_number[link] = seal.number
         awaited_id, _ = decided
-        if seal.id != awaited_id and self._splits.is_certified(seal, votes):
-            self._on_other_chain(link, seal.number)
+        has_other_parent = seal.parent != self._replica.sealed.id
+        if (has_other_parent or seal.id != awaited_id) and self._splits.is_certified(seal, votes):
+            self._on_other_chain(link, seal.number - 1 if has_other_parent else seal.number)
 
     def _on_other_chain(self, link: Link, number: int) -> None:
         """Record a split, and send the link our latest seal as its own proof."""
