@@ -57,7 +57,9 @@ async def test_standby_volunteers_only_with_a_usable_clock(offset_s, fit, caplog
 
 async def test_standby_that_may_not_sign_unasked_does_not_volunteer(monkeypatch):
     async with club(2) as cluster:
-        monkeypatch.setattr(cluster.peers[1].running._first_link, "may_sign_unasked", lambda: False)
+        monkeypatch.setattr(
+            cluster.peers[1].running.finality.signing.head_check, "may_sign_unasked", lambda: False
+        )
         await trio.sleep(3)
         assert volunteers(cluster) == []
 

@@ -8,12 +8,11 @@ from support.own_log import WITNESSED
 from support.protocol_driver import Peer, outputs_of, ping
 
 import gossipbook as gb
-from gossipbook.finality.signing.head_check import CheckPhase
 from gossipbook.finality.signing.length_claims import MAX_COHORTS, LengthClaims
 from gossipbook.finality.sync.state_sync import Handovers
 from gossipbook.gossip.fetching import News
 from gossipbook.gossip.forks import Ids
-from gossipbook.gossip.framework.interface import DropLink, TimerFired
+from gossipbook.gossip.framework.interface import DropLink, Learn, TimerFired
 from gossipbook.gossip.overlay.peering import KeyInUse
 from gossipbook.gossip.overlay.pings import Ping, Pong
 from gossipbook.gossip.overlay.status_flags import StatusFlag, ping_token
@@ -230,8 +229,7 @@ def test_plain_members_that_report_a_second_process_do_not_stop_unasked_entries(
         )
         club.reboot(liar)
     club.run_for(2)
-    head_check = club.peers[0].running._first_link
-    assert head_check._is_disputed() and head_check.may_sign_unasked()
+    assert club.peers[0].running.finality.signing.head_check.may_sign_unasked()
 
 
 AUTHOR, HOLDER, *LIARS = range(3, 8)
@@ -312,7 +310,7 @@ def test_new_address_lets_claims_delay_votes_for_another_five_seconds():
         return not witness.finality.consensus.eligibility.obstacles()
 
     assert club.seconds_until(may_vote, at_most=8) >= 4
-    witness._first_link.on_new_address()
+    club._driver.give(club.peers[0], Learn(b"elsewhere", None))
     assert club.seconds_until(may_vote, at_most=8) >= 4
 
 
@@ -395,16 +393,14 @@ def asking_peer():
     return peer, YourHead(peer.protocol.replica.head(peer.protocol.own_id))
 
 
-def test_phase_follows_the_answers():
+def test_reason_to_wait_follows_the_answers():
     peer, confirmation = asking_peer()
-    check = peer.protocol._first_link
-    assert check.phase is CheckPhase.ASKING
+    assert "is linked but has not answered yet" in str(peer.protocol.submit_obstacle())
     peer.receive(1, confirmation)
-    assert check.phase is CheckPhase.GRACE
     peer.receive(2, KeyInUse())
-    assert check.phase is CheckPhase.DISPUTED
+    assert "another process uses this key" in str(peer.protocol.submit_obstacle())
     peer.receive(2, overstated(confirmation, None))
-    assert check.phase is CheckPhase.CLAIMED
+    assert "holds 5 missing entries of our log" in str(peer.protocol.submit_obstacle())
 
 
 def test_answer_that_lists_a_log_of_another_key_ends_the_link():
@@ -413,14 +409,13 @@ def test_answer_that_lists_a_log_of_another_key_ends_the_link():
     assert outputs_of(peer.receive(1, YourHead(confirmation.head, (foreign,))), DropLink)
 
 
-def test_questions_do_not_end_an_overdue_grace_period():
+def test_only_its_timer_ends_the_grace_period_of_a_silent_link():
     peer, confirmation = asking_peer()
-    check = peer.protocol._first_link
     peer.receive(1, confirmation)
-    check._outbox.now_us += 1_000_000
-    assert not check.permits_signing() and check.phase is CheckPhase.GRACE
-    check.advance()
-    assert check.permits_signing() and check.phase is CheckPhase.PASSED
+    peer.now_us += 1_000_000
+    assert peer.protocol.submit_obstacle() is not None
+    peer.handle(TimerFired())
+    assert peer.protocol.submit_obstacle() is None
 
 
 def test_remedy_prefers_missing_entries_to_a_full_peer_to_the_addresses():

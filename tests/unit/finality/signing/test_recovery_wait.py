@@ -23,7 +23,7 @@ from support.virtual_time import virtual_time
 
 import gossipbook as gb
 from gossipbook import testing
-from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS, RecoveryPhase
+from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 
 pytestmark = pytest.mark.long
 
@@ -350,19 +350,20 @@ async def test_new_address_does_not_take_the_seals_of_a_recovered_witness_away()
             assert (await ann.bill("ONE", member="bob")).quantity == 3
 
 
-def test_phases_of_a_recovery_whose_only_link_leaves_early():
+def test_recovery_whose_only_link_leaves_early_counts_its_time_and_then_awaits_the_rest():
     club = club_that_misses_a_known_member()
-    wait = club.peers[HOST].running.finality.recovery_wait
-    assert wait.phase is RecoveryPhase.UNLINKED
+    host = club.peers[HOST]
+    club.run_for(30)
+    assert not host.events.count(gb.FellBehind(AWAITS_MEMBERS)), "the time needs a link"
     club.restart(EARLY)
     club.run_for(3)
     club.leave(EARLY)
-    assert wait.phase is RecoveryPhase.COUNTING
+    assert host.events.count(gb.FellBehind(AWAITS_MEMBERS)) == 1
     club.run_for(20)
-    assert wait.phase is RecoveryPhase.ROLL_CALL and wait.delays_votes and wait.delays_signing
+    assert "until it has heard from" in host.submit_obstacle and not votes(club)
     club.restart(LATE)
     club.run_for(5)
-    assert wait.phase is RecoveryPhase.NONE and not wait.has_countdown
+    assert club.can_sign(HOST) and votes(club)
 
 
 @pytest.mark.parametrize("paused", [HOST, LATE])
