@@ -12,13 +12,13 @@ from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.head_check import HeadCheck, Wait
 from gossipbook.finality.signing.pruned_orders import PrunedCalls
 from gossipbook.finality.signing.redial_wait import WitnessRedialWait
-from gossipbook.finality.signing.store_recovery import WitnessStoreRecovery
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.signing.components import Signing
 from gossipbook.gossip.signing.guard import ClockCheck
 from gossipbook.gossip.signing.own_log import Backpressure, OwnLog, Reissues
 from gossipbook.gossip.signing.pens import Writer
 from gossipbook.gossip.signing.round_cap import ExpectedMarket
+from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.gossip.wiring import Setup
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
@@ -43,7 +43,6 @@ class WitnessSigning(Signing):
 
     findings: KeyFindings
     redial_wait: WitnessRedialWait
-    store_recovery: WitnessStoreRecovery
 
     def __init__(
         self,
@@ -94,7 +93,7 @@ class WitnessSigning(Signing):
             are_votes_unknown=queries.are_votes_unknown,
             is_syncing=queries.is_syncing,
         )
-        store_recovery = WitnessStoreRecovery(
+        store_recovery = StoreRecovery(
             context,
             write_queue=gossip.write_queue,
             stored=stored,
