@@ -14,7 +14,7 @@ Modules, in reading order::
 
     the start                 evidence.py, first_state.py, consent.py
     the double-sign check     guard.py, head_check.py, length_claims.py
-    a lost store's log        redial_wait.py
+    a lost store's log        redial_policy.py
     its votes and seals       vote_record.py, recovery_wait.py, roll_call.py
     after a fork              void_reports.py, next_log.py
     retries after pruning     pruned_orders.py

@@ -11,12 +11,13 @@ from gossipbook.finality.signing.first_state import KeyFindings, examine
 from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.head_check import HeadCheck, Wait
 from gossipbook.finality.signing.pruned_orders import PrunedCalls
-from gossipbook.finality.signing.redial_wait import WitnessRedialWait
+from gossipbook.finality.signing.redial_policy import redial_policy
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.signing.components import Signing
 from gossipbook.gossip.signing.guard import ClockCheck
 from gossipbook.gossip.signing.own_log import Backpressure, OwnLog, Reissues
 from gossipbook.gossip.signing.pens import Writer
+from gossipbook.gossip.signing.redial_wait import RedialWait
 from gossipbook.gossip.signing.round_cap import ExpectedMarket
 from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.gossip.wiring import Setup
@@ -42,7 +43,6 @@ class WitnessSigning(Signing):
     """Constructs them. Raises UsageError if the start could fork the key."""
 
     findings: KeyFindings
-    redial_wait: WitnessRedialWait
 
     def __init__(
         self,
@@ -79,9 +79,8 @@ class WitnessSigning(Signing):
             queries.expected_market,
             Reissues() if replica.genesis.continues is None else UnsealedEntries(replica, own_id),
         )
-        redial_wait = WitnessRedialWait(
-            context, peering, findings, self.consent, queries.awaits_operator
-        )
+        policy = redial_policy(context, peering, findings, self.consent, queries.awaits_operator)
+        redial_wait = RedialWait(context, peering, findings, policy)
         self.head_check = HeadCheck(
             context,
             gossip,

@@ -43,7 +43,7 @@ from gossipbook.finality.signing.evidence import FileState
 from gossipbook.finality.signing.first_state import FirstState, KeyFindings, has_patient_market
 from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.length_claims import LengthClaims
-from gossipbook.finality.signing.redial_wait import WAYS_OUT, WitnessRedialWait
+from gossipbook.finality.signing.redial_policy import WAYS_OUT
 from gossipbook.gossip.fetching import MAX_REQUESTED_SEQ, GetEntries
 from gossipbook.gossip.framework.claims import CLAIM_PAUSE_US, ClaimTimer
 from gossipbook.gossip.framework.component import Context
@@ -53,6 +53,7 @@ from gossipbook.gossip.overlay.peering import KeyInUse
 from gossipbook.gossip.signing.first_link import ALONE, RETURN_US, FirstLink
 from gossipbook.gossip.signing.guard import KeyState
 from gossipbook.gossip.signing.own_log import OwnLog
+from gossipbook.gossip.signing.redial_wait import RedialWait
 from gossipbook.gossip.signing.your_head import YourHead
 from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
@@ -154,7 +155,6 @@ class HeadCheck(FirstLink):
     _replica: SealedReplica
     _gossip: WitnessGossip
     _guard: ForkGuard
-    _redial_wait: WitnessRedialWait
 
     def __init__(
         self,
@@ -163,7 +163,7 @@ class HeadCheck(FirstLink):
         *,
         findings: KeyFindings,
         own: OwnLog,
-        redial_wait: WitnessRedialWait,
+        redial_wait: RedialWait,
         consent: Consent,
         waits: Callable[[], Sequence[Wait]],
         are_votes_unknown: Callable[[], bool],

@@ -7,7 +7,7 @@ from gossipbook.gossip.signing.guard import ClockCheck, SigningGuard
 from gossipbook.gossip.signing.idempotency import OwnCalls
 from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.gossip.signing.pens import Pens, Writer
-from gossipbook.gossip.signing.redial_wait import RedialWait
+from gossipbook.gossip.signing.redial_wait import RedialPolicy, RedialWait
 from gossipbook.gossip.signing.signer import Signer
 from gossipbook.gossip.signing.start import Findings, Start, examine
 from gossipbook.gossip.signing.store_recovery import StoreRecovery
@@ -61,7 +61,9 @@ def plain_signing(
         Writer(keypair, replica, pens),
         OwnCalls(replica, own_id),
     )
-    redial_wait = RedialWait(context, peering, findings)
+    redial_wait = RedialWait(
+        context, peering, findings, RedialPolicy(is_needed=findings.is_store_lost)
+    )
     first_link = FirstLink(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
     store_recovery = StoreRecovery(
         context,
