@@ -39,7 +39,7 @@ from gossipbook.gossip.framework.interface import OTHER_RELEASE, FailureCause, s
 from gossipbook.gossip.overlay.dialling import dial_problems
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.remote_log import RemoteLog
-from gossipbook.gossip.signing.first_link import MAX_ADDRESSES_IN_ERROR
+from gossipbook.gossip.signing.answers import MAX_ADDRESSES_IN_ERROR
 from gossipbook.identity import short
 from gossipbook.log.ids import LogId, key_of_log
 from gossipbook.peer.clock_faults import clock_fault, own_skew

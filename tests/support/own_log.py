@@ -3,7 +3,7 @@
 from reference.authors import GENESIS, START_MS, TestAuthor
 
 from gossipbook.finality.signing.components import OneLogWriter
-from gossipbook.finality.signing.guard import ForkGuard
+from gossipbook.finality.signing.fork_policy import OneLogPolicy
 from gossipbook.gossip.framework.config import GossipConfig
 from gossipbook.gossip.signing.guard import ClockCheck, SigningGuard
 from gossipbook.gossip.signing.idempotency import OwnCalls
@@ -27,16 +27,8 @@ class Harness:
         self.clock = NetworkClock()
         self.clock.update([0])
         own_id, replica = self.author.author, self.replica
-        if genesis.witnesses:
-            guard = ForkGuard(
-                own_id,
-                replica,
-                is_confirmed=confirmed,
-                is_log_corrupt=False,
-                is_excluded=lambda: False,
-            )
-        else:
-            guard = SigningGuard(own_id, replica, is_confirmed=confirmed)
+        policy = OneLogPolicy(own_id, replica) if genesis.witnesses else None
+        guard = SigningGuard(own_id, replica, is_confirmed=confirmed, policy=policy)
         clock_check = ClockCheck(self.author.author, self.replica, self.clock, lambda: False)
         self.pens = SimulatedPens(self.author.author)
         writer_class = OneLogWriter if genesis.witnesses else Writer

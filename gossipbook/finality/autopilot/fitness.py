@@ -19,13 +19,12 @@ be voting. Any other peer must meet these conditions instead:
 from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.consensus.eligibility import Eligibility, Standing
 from gossipbook.finality.replica.seal_builder import MAX_CLOCK_ERROR_MS
-from gossipbook.finality.signing.head_check import HeadCheck
+from gossipbook.finality.signing.components import WitnessSigning
 from gossipbook.finality.sync.backfill import Backfill
 from gossipbook.finality.sync.freshness import SealFreshness
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Warn
 from gossipbook.gossip.framework.write_queue import WriteQueue
-from gossipbook.gossip.signing.own_log import OwnLog
 from gossipbook.log.clock import MAX_CORRECTION_US
 
 MAX_SKEW_US = MAX_CORRECTION_US // 2
@@ -40,16 +39,15 @@ class Fitness(FinalityComponent):
         context: Context,
         *,
         freshness: SealFreshness,
-        own: OwnLog,
-        head_check: HeadCheck,
+        signing: WitnessSigning,
         eligibility: Eligibility,
         write_queue: WriteQueue,
         backfill: Backfill,
     ) -> None:
         super().__init__(context)
         self._freshness = freshness
-        self._own = own
-        self._head_check = head_check
+        self._own, self._signer = signing.own, signing.signer
+        self._head_check = signing.head_check
         self._eligibility = eligibility
         self._write_queue = write_queue
         self._backfill = backfill
@@ -76,7 +74,7 @@ class Fitness(FinalityComponent):
     def can_sign(self) -> bool:
         if not (self._own.is_recovered and self._head_check.may_sign_unasked()):
             return False
-        return self._head_check.obstacle() is None  # such as a failed write
+        return self._signer.obstacle() is None  # such as a failed write
 
     @property
     def signs(self) -> object:

@@ -1,42 +1,25 @@
 """The components of signing with witnesses, where a key has one log at a time."""
 
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
-
 from gossipbook.finality.gossip.components import WitnessGossip
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed
 from gossipbook.finality.signing.consent import Consent
 from gossipbook.finality.signing.evidence import Evidence, FileEvidence, FileState
 from gossipbook.finality.signing.first_state import KeyFindings, examine
-from gossipbook.finality.signing.guard import ForkGuard
-from gossipbook.finality.signing.head_check import HeadCheck, Wait
+from gossipbook.finality.signing.fork_policy import OneLogPolicy
+from gossipbook.finality.signing.head_check import HeadCheck
 from gossipbook.finality.signing.pruned_orders import PrunedCalls
+from gossipbook.finality.signing.queries import Queries
 from gossipbook.finality.signing.redial_policy import redial_policy
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.signing.components import Signing
-from gossipbook.gossip.signing.guard import ClockCheck
+from gossipbook.gossip.signing.guard import ClockCheck, SigningGuard
 from gossipbook.gossip.signing.own_log import Backpressure, OwnLog, Reissues
 from gossipbook.gossip.signing.pens import Writer
 from gossipbook.gossip.signing.redial_wait import RedialWait
-from gossipbook.gossip.signing.round_cap import ExpectedMarket
-from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.gossip.wiring import Setup
 from gossipbook.identity import PeerId
 from gossipbook.log.entry import Entry
 from gossipbook.log.frontier import Head
-
-
-class Queries(NamedTuple):
-    """What signing asks of the components that are constructed after it."""
-
-    is_excluded: Callable[[], bool]
-    is_syncing: Callable[[], bool]
-    """Returns whether a checkpoint is being fetched, which may contain our entries."""
-    are_votes_unknown: Callable[[], bool]
-    """Returns whether the key is a witness that does not know yet from which seal it votes."""
-    awaits_operator: Callable[[], bool]
-    waits: Callable[[], Sequence[Wait]]
-    expected_market: ExpectedMarket
 
 
 class WitnessSigning(Signing):
@@ -60,11 +43,11 @@ class WitnessSigning(Signing):
         evidence = Evidence(start=start, files=files, key=own_id, stored=stored, replica=replica)
         findings = examine(evidence, has_addresses=len(peering.address_book) > 0)
         self.consent = Consent(start.rejoin or start.accept_loss, start.accept_loss)
-        self.guard = ForkGuard(
+        self.guard = SigningGuard(
             own_id,
             replica,
             is_confirmed=findings.signs_at_once,
-            is_log_corrupt=findings.is_log_damaged,
+            policy=OneLogPolicy(own_id, replica),
             is_excluded=queries.is_excluded,
         )
         own = OwnLog(
@@ -79,38 +62,27 @@ class WitnessSigning(Signing):
             queries.expected_market,
             Reissues() if replica.genesis.continues is None else UnsealedEntries(replica, own_id),
         )
-        policy = redial_policy(context, peering, findings, self.consent, queries.awaits_operator)
+        policy = redial_policy(context, peering, findings, self.consent, queries)
         redial_wait = RedialWait(context, peering, findings, policy)
         self.head_check = HeadCheck(
             context,
             gossip,
             findings=findings,
-            own=own,
+            guard=self.guard,
             redial_wait=redial_wait,
             consent=self.consent,
-            waits=queries.waits,
-            are_votes_unknown=queries.are_votes_unknown,
-            is_syncing=queries.is_syncing,
-        )
-        store_recovery = StoreRecovery(
-            context,
-            write_queue=gossip.write_queue,
-            stored=stored,
-            findings=findings,
-            guard=self.guard,
-            first_link=self.head_check,
-            redial_wait=redial_wait,
-            are_votes_unknown=queries.are_votes_unknown,
+            queries=queries,
         )
         redial_wait.end_callbacks.append(self.head_check.follow_waits)
         super().__init__(
             context,
             gossip,
             findings,
+            stored,
             own=own,
             redial_wait=redial_wait,
-            first_link=self.head_check,
-            store_recovery=store_recovery,
+            policy=self.head_check,
+            are_votes_unknown=queries.are_votes_unknown,
         )
 
 

@@ -1,9 +1,9 @@
 """The double-sign check: asks linked peers for the length of our own log, before we sign in it.
 
-With witnesses a key has one log, and a store that lacks some of it would fork that log. So the wait
-for a first link (``gossip/signing/first_link.py``) gets stricter rules: it never ends for want of
-an answer, and a claim that is proven never expires. While the key is unconfirmed (``guard.py``),
-the check is in the first phase whose condition holds::
+With witnesses a key has one log, and a store that lacks some of it would fork that log. So this
+policy is stricter than ``gossip/signing/first_link.py``: it never ends for want of an answer, and a
+claim that is proven never expires. While the key is unconfirmed (``fork_policy.py``), the check is
+in the first phase whose condition holds::
 
     phase        condition                                ends when
     INCOMPLETE   we know that our log lacks entries       they have been fetched
@@ -14,8 +14,8 @@ the check is in the first phase whose condition holds::
     CLAIMED      a peer claims more than we hold          the claim is proven, withdrawn or expires
     GRACE        otherwise: other links may yet object    its time is up, or all have answered
 
-The usual path is ASKING, GRACE, PASSED. The peer then signs, unless ``redial_wait.py`` or another
-``Wait`` delays it.
+The usual path is ASKING, GRACE, PASSED. The peer then signs, unless ``redial_wait.py`` or
+``recovery_wait.py`` delays it.
 
 Until its first entry, these events restart the check: a link's first answer is a claim or begins a
 dispute, own entries arrive, the user adds an address, a lost store regains its admission, or a
@@ -32,33 +32,31 @@ lacks the seal after a fork reports less than we hold, and one that has a seal t
 more. That seal restarts the check, even after our first entry.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 
 from gossipbook.errors import GossipbookError, OwnHeadUnconfirmed
+from gossipbook.finality.component import FinalityComponent
 from gossipbook.finality.gossip.components import WitnessGossip
-from gossipbook.finality.replica.replica import SealedReplica
 from gossipbook.finality.signing.consent import ACCEPT_LOSS, Consent
 from gossipbook.finality.signing.evidence import FileState
 from gossipbook.finality.signing.first_state import FirstState, KeyFindings, has_patient_market
-from gossipbook.finality.signing.guard import ForkGuard
 from gossipbook.finality.signing.length_claims import LengthClaims
+from gossipbook.finality.signing.queries import Queries
 from gossipbook.finality.signing.redial_policy import WAYS_OUT
 from gossipbook.gossip.fetching import MAX_REQUESTED_SEQ, GetEntries
 from gossipbook.gossip.framework.claims import CLAIM_PAUSE_US, ClaimTimer
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.interface import Warn
 from gossipbook.gossip.overlay.link import Link
-from gossipbook.gossip.overlay.peering import KeyInUse
-from gossipbook.gossip.signing.first_link import ALONE, RETURN_US, FirstLink
-from gossipbook.gossip.signing.guard import KeyState
-from gossipbook.gossip.signing.own_log import OwnLog
+from gossipbook.gossip.signing.answers import AWAIT_A_LINK, RETURN_US, UNLINKED_CLAIM, Answers
+from gossipbook.gossip.signing.first_link import ALONE
+from gossipbook.gossip.signing.guard import KeyState, SigningGuard
 from gossipbook.gossip.signing.redial_wait import RedialWait
 from gossipbook.gossip.signing.your_head import YourHead
-from gossipbook.identity import PeerId, short
 from gossipbook.log.entry import Entry
 from gossipbook.log.frontier import Head
-from gossipbook.log.ids import GENERATION_NUMBERS, is_further_log, key_of_log, numbered
+from gossipbook.log.ids import numbered
 
 CLAIM_TRIPS = 4
 """The number of round trips that are added to the timeout of a claim."""
@@ -68,6 +66,31 @@ STOPPED_RECOVERY = "docs/operations/recovery.md#a-recovery-that-is-stopped"
 UNCHECKED = (
     "no member has answered, so this former sole witness trusts its unchanged folder, and "
     "signs. If a copy of that folder has run, this forks its log; alone=False waits for a member"
+)
+UNCONFIRMED = (
+    "nothing can be signed before another peer has confirmed how long this key's log is (signing "
+    "one sequence number twice would fork it, and void orders): {}"
+)
+DAMAGED = (
+    "our own log in the store is corrupt or comes from a backup, so signing could fork it: {}. "
+    "Keep the key and the store. Another peer must supply any missing entries: start the peers "
+    "that this one was last linked to, and pass their addresses to --join. If only a folder's "
+    f"watermark records them, and they reached nobody, {ACCEPT_LOSS}. Check first that all members "
+    "are linked to this peer, or else that a new order of each becomes final. If no other peer is "
+    "left, run `gossipbook continue`"
+)
+AWAITS_NEXT_LOG = (
+    "two copies of this key's store have signed different entries, so the key can neither order "
+    "nor cancel until the witnesses have recorded that. It should keep its funds and final orders, "
+    "and this peer then goes on by itself. Keep only one copy"
+)
+AWAIT_A_PEER = (
+    f"{AWAIT_A_LINK}. Only at the very first start of a network, before any other peer has run, "
+    "use --alone (alone=True). Never do so after a lost store"
+)
+LAST_MEMBER = (
+    "The store shows no other member who could confirm it. If it is the latest copy, start once "
+    "with alone=True (--alone)"
 )
 LACKS_FIRST_STATE = "this peer has yet to fetch the first state of the continued network"
 KEEP_FOUNDER = "Keep the peer running from whose store the network was continued, and join it"
@@ -107,54 +130,10 @@ class Shortcut(Enum):
 _SHORTCUTS = {FirstState.RESUME: Shortcut.TAKEN, FirstState.RETURN: Shortcut.AVAILABLE}
 
 
-class Wait:
-    """Something besides the links' answers for which a key's first entry waits.
+class HeadCheck(FinalityComponent):
+    """The ``StartPolicy`` with witnesses: decides when it is safe to sign in the key's log."""
 
-    Each overrides the answers that concern it; those here mean that nothing is awaited.
-    """
-
-    @property
-    def delays_signing(self) -> bool:
-        """Whether the key must not sign yet, even if its log is confirmed."""
-        return False
-
-    @property
-    def remaining_us(self) -> int:
-        """The rest of a timed wait."""
-        return 0
-
-    @property
-    def reason(self) -> str:
-        """What that wait is for."""
-        return ""
-
-    @property
-    def awaited(self) -> str | None:
-        """Whom a wait without an end is for, and the remedy."""
-        return None
-
-    @property
-    def has_given_up(self) -> bool:
-        """Whether the user has chosen to go on even if nobody answers."""
-        return False
-
-    @property
-    def slack_us(self) -> int:
-        """The further time that a submission gets before it times out."""
-        return 0
-
-    @property
-    def suspends_timeouts(self) -> bool:
-        """Whether submissions outlast the wait, because its end is in sight."""
-        return False
-
-
-class HeadCheck(FirstLink):
-    """Decides from the links' answers whether it is safe to sign in the key's one log."""
-
-    _replica: SealedReplica
-    _gossip: WitnessGossip
-    _guard: ForkGuard
+    will_sign_unlinked = False
 
     def __init__(
         self,
@@ -162,37 +141,43 @@ class HeadCheck(FirstLink):
         gossip: WitnessGossip,
         *,
         findings: KeyFindings,
-        own: OwnLog,
+        guard: SigningGuard,
         redial_wait: RedialWait,
         consent: Consent,
-        waits: Callable[[], Sequence[Wait]],
-        are_votes_unknown: Callable[[], bool],
-        is_syncing: Callable[[], bool],
+        queries: Queries,
     ) -> None:
-        super().__init__(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
-        self._access = gossip.access
-        self._fetching = gossip.fetching
+        super().__init__(context)
+        self._gossip, self._peering = gossip, gossip.peering
+        self._findings = findings
+        self._guard = guard
+        self._redial_wait = redial_wait
         self._consent = consent
-        self._waits = waits
-        self._are_votes_unknown = are_votes_unknown
-        self.is_syncing = is_syncing
-        self._first_state = first_state = findings.first_state
-        self._stored_length, self._files = findings.length_written, findings.files
-        self._proven_length = findings.earlier_runs.mark.proven_length
-        if first_state is FirstState.RECOVER:  # also a copy that is not known to lack anything
-            self._may_lack_entries = not findings.earlier_runs.have_settled
-        if self._files.state is FileState.NEW:  # a key that has just been made has signed nothing
-            self._began_empty = False
+        self._queries = queries
+        self._recovery, self.is_syncing = queries.recovery, queries.is_syncing
+        self._has_just_joined = findings.files.state is FileState.NEW  # and so has signed nothing
+        is_recovering = findings.first_state is FirstState.RECOVER
+        self.answers = Answers(
+            context,
+            gossip,
+            redial_wait=redial_wait,
+            may_lack_entries=is_recovering and not findings.earlier_runs.have_settled,
+            began_empty=not (self._replica.logs or self._has_just_joined),
+            is_heeded=lambda: not guard.is_confirmed or self.is_only_reported,
+            request_missing=self._request_missing,
+        )
+        self._has_passed = False
+        self._asked_since_us = 0  # the start, a pause, or the user's latest address
         self._paused_until_us: int | None = None
         self.awaits_only_claims = False
         """Whether our log is unconfirmed only because of unproven claims, which either came after a
         confirmation or have lasted ``confirm_timeout_us``. Any member can make such a claim.
         """
-        self._shortcut = _SHORTCUTS.get(first_state, Shortcut.NONE)
+        self._shortcut = _SHORTCUTS.get(findings.first_state, Shortcut.NONE)
         self._length_claims = LengthClaims()
         self._any_claim_timer = ClaimTimer()  # length claims also have their own
-        self._lacks_admission = findings.is_store_lost and not own.guard.is_member
+        self._lacks_admission = findings.is_store_lost and not guard.is_member
         gossip.access.change_callbacks.append(self._follow_admission)
+        self._outbox.standstill_callbacks.append(lambda _: self._wait_anew())  # no dial has run
 
     # ---------------------------------------------------------------- phases
 
@@ -202,9 +187,9 @@ class HeadCheck(FirstLink):
             return CheckPhase.INCOMPLETE
         if self._has_passed:
             return CheckPhase.PASSED
-        if not self._confirming_links():
+        if not self.answers.confirming_links():
             return CheckPhase.ASKING
-        if self._awaits_upgrades():
+        if self.answers.awaits_upgrades():
             return CheckPhase.OUTDATED
         if self._is_disputed():
             return CheckPhase.DISPUTED
@@ -223,13 +208,14 @@ class HeadCheck(FirstLink):
         return not self._is_delayed()
 
     def _is_delayed(self) -> bool:
-        return any(wait.delays_signing for wait in self._waits()) or self._redial_wait.is_running
+        return self._recovery().delays_signing or self._redial_wait.is_running
 
     def advance(self) -> None:
         phase = self.phase
         if phase in (CheckPhase.INCOMPLETE, CheckPhase.PASSED):
             return
-        if phase is CheckPhase.ASKING and self._has_given_up():
+        has_given_up = self._recovery().has_given_up and not self._peering.member_links()
+        if phase is CheckPhase.ASKING and has_given_up:
             self._has_passed = True
             return
         if self._paused_until_us is not None:
@@ -239,7 +225,7 @@ class HeadCheck(FirstLink):
         if phase is CheckPhase.ASKING or not self._can_accept_proof():
             self._reset_timers()
         if phase is CheckPhase.OUTDATED:
-            self._grace_since_us = None  # the upgraded peer needs its own time to answer
+            self.answers.reset_grace_period()  # the upgraded peer needs its own time to answer
             self._outbox.after("confirm", self._config.confirm_retry_us)
         elif phase is CheckPhase.DISPUTED:
             self._run_dispute()
@@ -248,12 +234,9 @@ class HeadCheck(FirstLink):
             phase = self.phase  # they may have expired
         if phase is CheckPhase.GRACE:
             self._length_claims.stop_waiting()
-            self._run_grace_period()  # its time keeps running if another phase interrupts it
-
-    def _has_given_up(self) -> bool:
-        """Return whether the user has accepted a loss, and no member is there to answer."""
-        has_given_up = any(wait.has_given_up for wait in self._waits())
-        return has_given_up and not self._peering.member_links()
+            # Its time keeps running if another phase interrupts it.
+            expects_links = self._awaits_members() or self._is_dialling()
+            self._has_passed = self.answers.run_grace_period(expects_links=expects_links)
 
     def _run_pause(self, until_us: int) -> None:
         """Pass the check once the claim that has paused a sole witness has had its time."""
@@ -272,7 +255,7 @@ class HeadCheck(FirstLink):
         """Discard the claims of a longer log once they have stayed unproven for too long."""
         self._wait_for_claims()
         waited_us = self._length_claims.wait(self._outbox.now_us, progress=self._length)
-        if waited_us >= self._length_claims.timeout_us + CLAIM_TRIPS * self._round_trip_us():
+        if waited_us >= self._length_claims.timeout_us + CLAIM_TRIPS * self.answers.round_trip_us():
             self._length_claims.expire()
 
     def _reset_timers(self) -> None:
@@ -289,48 +272,46 @@ class HeadCheck(FirstLink):
     # ---------------------------------------------------------------- events
 
     def start(self) -> None:
-        super().start()
-        self._redial_wait.start()
+        self.answers.start()
+        self._wait_anew()
 
     def _wait_anew(self) -> None:
         self._asked_since_us = self._outbox.now_us
         if self._shortcut is Shortcut.AVAILABLE:  # a caller may be waiting until it can submit
             self._outbox.after("confirm", self._config.confirm_grace_us + RETURN_US)
 
-    def _heads_of(self, key: PeerId) -> YourHead:
-        return YourHead(self._replica.head(self._replica.log_id_of(key)))
-
-    def _is_about_us(self, message: YourHead) -> bool:
-        log = message.head.author
-        return key_of_log(log) == self._own_id and not (is_further_log(log) or message.further)
-
-    def _record_claim(self, link: Link, message: YourHead, *, is_first: bool) -> None:
-        head, answer = message.head, self._answers[link]
-        answer.lengths = {head.author: max(head.length, answer.lengths.get(head.author, 0))}
-        if head.author != self._replica.log_id_of(self._own_id):
-            answer.is_consistent = True  # whichever branch of a forked log it holds
-        is_member = self._access.may_read(link.peer_id)
-        if self._shortcut is Shortcut.AVAILABLE or (self._shortcut is Shortcut.TAKEN and is_member):
+    def on_your_head(self, link: Link, message: YourHead) -> None:
+        is_first = not self.answers[link].has_reported_head
+        if not self.answers.record(link, message):
+            return
+        if self._shortcut is Shortcut.AVAILABLE or self._gossip.access.may_read(link.peer_id):
             self._shortcut = Shortcut.NONE
-        _, claimed_length = numbered(head.author, head.length)
+        _, claimed_length = numbered(message.head.author, message.head.length)
         if claimed_length > self._length:
             is_counted = self._length_claims.add(link.peer_id, claimed_length)
             if is_counted and is_first:  # a later false claim must not block signing
                 self._restart_for_claim()
+        if is_first:
+            self._request_missing(link)
+            self._gossip.push.offer_own_tail(link)
 
     def on_unavailable(self, link: Link, head: Head) -> None:
-        claimed = self._answers[link].lengths.get(head.author, 0)
-        other_logs = self._claimed_length(link) - max(claimed, self._fetching.length(head.author))
+        claimed = self.answers[link].lengths.get(head.author, 0)
+        fetched = self._gossip.fetching.length(head.author)
+        other_logs = self._claimed_length(link) - max(claimed, fetched)
         self._length_claims.withdraw(link.peer_id, other_logs + head.length)
 
-    def on_key_in_use(self, link: Link, report: KeyInUse) -> None:
+    def on_key_in_use(self, link: Link) -> None:
         if self._shortcut is Shortcut.AVAILABLE:
             self._shortcut = Shortcut.NONE
-        super().on_key_in_use(link, report)
-
-    def _on_first_report(self) -> None:
-        if self._first_state is not FirstState.ALONE and self._is_disputed():
+        is_first = self.answers.record_duplicate(link)
+        if is_first and self._findings.first_state is not FirstState.ALONE and self._is_disputed():
             self._restart(is_mere_claim=not self._is_disputed_by_witnesses())
+
+    def on_new_address(self) -> None:
+        self._wait_anew()
+        if not self._findings.is_vouched_for:
+            self._restart()
 
     def on_next_log(self) -> None:
         """Repeat the check, since another copy of the store may have begun that log."""
@@ -338,9 +319,9 @@ class HeadCheck(FirstLink):
         self._shortcut = Shortcut.NONE
         self._restart()
         for link in self._peering.links.values():
-            claim = self._answers[link]
+            claim = self.answers[link]
             claim.lengths, claim.is_consistent = {}, False
-            self._ask(link)
+            self.answers.ask(link)
 
     def _follow_admission(self) -> None:
         """Repeat the check once a lost store has regained our admission. Whoever confirmed our
@@ -357,11 +338,10 @@ class HeadCheck(FirstLink):
 
     def on_own_entries(self, link: Link | None, entries: Sequence[Entry]) -> None:
         self._guard.on_own_entries()
-        self._redial_wait.on_own_entries()
+        self.answers.record_entries(link, entries)
         self._paused_until_us = None
         if link is None:
             return
-        self._raise_claim(link, entries)
         self._length_claims.add(link.peer_id, self._claimed_length(link), has_delivered=True)
         self._restart()
 
@@ -370,7 +350,7 @@ class HeadCheck(FirstLink):
         sign, that is only a pause, unless the claim is backed.
         """
         paused_until_us = self._paused_until_us  # the restart clears it
-        if self._guard.is_confirmed and self._is_sole_witness:
+        if self._guard.is_confirmed and self._sole_witness.is_this_peer:
             paused_until_us = self._outbox.now_us + CLAIM_PAUSE_US
         self._restart(is_mere_claim=True)
         self._paused_until_us = paused_until_us
@@ -378,14 +358,11 @@ class HeadCheck(FirstLink):
     def _restart(self, *, is_mere_claim: bool = False) -> None:
         was_trusted = self._guard.is_confirmed or self.awaits_only_claims
         self.awaits_only_claims = was_trusted and is_mere_claim
-        super()._restart()
-        self._paused_until_us = None
+        self._guard.revoke_confirmation()
+        self.answers.reset_grace_period()
+        self._has_passed, self._paused_until_us = False, None
         if not is_mere_claim:
             self._any_claim_timer.reset()
-
-    def _on_first_answer(self, link: Link) -> None:
-        self._request_missing(link)
-        self._gossip.push.offer_own_tail(link)
 
     def _request_missing(self, link: Link) -> None:
         """Request the last claimed entry separately too, because it proves the whole claim, even if
@@ -393,11 +370,11 @@ class HeadCheck(FirstLink):
         """
         if not self._length < self._claimed_length(link) <= self._length_claims.length:
             return
-        super()._request_missing(link)
-        claim, own = self._answers[link], self._replica.log_id_of(self._own_id)
+        self.answers.request_claimed(link)
+        claim, own = self.answers[link], self._replica.log_id_of(self._own_id)
         log = self._replica.logs.get(own)
         last = min(claim.lengths.get(own, 0), MAX_REQUESTED_SEQ + 1) - 1
-        follows_gap = last > self._fetching.length(own)
+        follows_gap = last > self._gossip.fetching.length(own)
         if follows_gap and (log is None or log.next_missing(last) == last):
             self._outbox.send(link.id, GetEntries(((own, last, 1),)))
 
@@ -410,20 +387,12 @@ class HeadCheck(FirstLink):
     @property
     def _length_written(self) -> int:
         """The most entries that the store, the watermark or an earlier run shows of our key."""
-        return max(self._stored_length, 0 if self._consent.accepts_loss else self._files.log_length)
-
-    @property
-    def _is_sole_witness(self) -> bool:
-        """Whether all members depend on this peer, so that no single one may stop it."""
-        return self._replica.sealed.sole_witness == self._own_id
+        recorded = 0 if self._consent.accepts_loss else self._findings.files.log_length
+        return max(self._findings.length_written, recorded)
 
     def _claimed_length(self, link: Link) -> int:
         """Return the length that our log would have with all that a link has claimed."""
-        return self._length + self._missing_count(link)
-
-    def _missing_count(self, link: Link) -> int:
-        ends = [numbered(log, length)[1] for log, length in self._answers[link].lengths.items()]
-        return max([self._length, *ends]) - self._length
+        return self._length + self.answers.missing_count(link)
 
     @property
     def is_only_reported(self) -> bool:
@@ -434,29 +403,28 @@ class HeadCheck(FirstLink):
         return self._shortcut is Shortcut.TAKEN and self._is_disputed()
 
     @property
-    def heeds_answers(self) -> bool:
-        return not self._guard.is_confirmed or self.is_only_reported
+    def awaits_only_recovery(self) -> bool:
+        return self._has_passed and self.wait_us > 0 and not self._guard.is_confirmed
 
     @property
     def awaits_only_members(self) -> bool:
         """Whether the check has passed, and only a timed or endless wait prevents signing."""
-        return (self._has_passed and self._awaited() is not None) or self.awaits_only_recovery
+        return (self._has_passed and bool(self._recovery().awaited)) or self.awaits_only_recovery
 
     @property
     def suspends_timeouts(self) -> bool:
-        return any(wait.suspends_timeouts for wait in self._waits()) or super().suspends_timeouts
+        """Another process with our key would prolong the redial wait for as long as it signs."""
+        is_contested = not self._has_passed and bool(self.answers.reporting_members())
+        will_end = self._redial_wait.will_end and not is_contested
+        return will_end or self._recovery().suspends_timeouts
 
     @property
     def wait_us(self) -> int:
-        return max([self._redial_wait.remaining_us, *(wait.remaining_us for wait in self._waits())])
+        return max(self._redial_wait.remaining_us, self._recovery().remaining_us)
 
     @property
     def slack_us(self) -> int:
-        return sum([wait.slack_us for wait in self._waits()])
-
-    @property
-    def will_sign_unlinked(self) -> bool:
-        return False
+        return self._queries.slack_us()
 
     def reason_to_skip(self) -> Warn | None:
         guard = self._guard
@@ -468,14 +436,11 @@ class HeadCheck(FirstLink):
         is_usual = has_patient_market(self._replica)
         return Warn(ALONE if is_usual else UNCHECKED, is_grave=not is_usual)
 
-    def _expects_links(self) -> bool:
-        return self._awaits_members() or self._is_dialling()
-
     def _is_dialling(self) -> bool:
         """Return whether a pending dial deserves the grace period. If our log has just grown, or
         the store has none of it, any peer may hold more, even one at an unproven address.
         """
-        looks_unused = not self._length_written and self._files.state is not FileState.NEW
+        looks_unused = not self._length_written and not self._has_just_joined
         if looks_unused or self._length > self._length_written:
             return bool(self._gossip.dialling.pending)
         return self._gossip.dialling.is_awaited
@@ -484,7 +449,7 @@ class HeadCheck(FirstLink):
         """Return whether the store was lost or copied, and a member that is not linked may hold our
         entries. A seal that we lack may have admitted such a member.
         """
-        if not self._may_lack_entries:
+        if not self.answers.may_lack_entries:
             return False
         ours, links = self._replica.sealed.number, self._peering.links.values()
         return self._peering.misses_members or any(link.seal_number > ours for link in links)
@@ -497,10 +462,10 @@ class HeadCheck(FirstLink):
         """
         if not self._guard.is_granted or self._guard.is_excluded():
             return False
-        if self._is_sole_witness:  # two processes with its key would both vote anyway
+        if self._sole_witness.is_this_peer:  # two processes with its key would both vote anyway
             return not self.is_only_reported
         is_disputed = self._is_disputed() and self._is_disputed_by_witnesses()
-        if is_disputed and self._reporting_members():
+        if is_disputed and self.answers.reporting_members():
             return False
         links = self._peering.member_links()
         return not links or any(map(self._has_no_objection, links))
@@ -508,7 +473,7 @@ class HeadCheck(FirstLink):
     def _has_no_objection(self, link: Link) -> bool:
         """Return whether a link has confirmed our log, or has had time to prove a longer one."""
         is_late = self._outbox.now_us >= link.opened_us + self._config.confirm_timeout_us
-        return is_late or self.is_confirmed_by(link)
+        return is_late or self.answers.is_confirmed_by(link)
 
     def _is_log_incomplete(self) -> bool:
         """Return whether we know, and not just by a claim, that our log may lack entries."""
@@ -528,76 +493,62 @@ class HeadCheck(FirstLink):
         return not self.is_syncing() and self._guard.is_member
 
     def _is_disputed(self) -> bool:
-        if self._is_sole_witness and len(self._reporting_members()) <= 1:
+        if self._sole_witness.is_this_peer and len(self.answers.reporting_members()) <= 1:
             return False
-        return self._is_disputed_among(self._access.may_read)
+        return self.answers.is_disputed_among(self._gossip.access.may_read)
 
     def _is_disputed_by_witnesses(self) -> bool:
         witnesses = self._replica.sealed.membership.witnesses
-        return self._is_disputed_among(lambda key: key in witnesses)
-
-    def _is_disputed_among(self, is_counted: Callable[[PeerId], bool]) -> bool:
-        links = self._peering.links.values()
-        answered = {link.peer_id for link in links if self._answers[link].is_consistent}
-        reporters = self._duplicate_reports.reporters
-        return sum(map(is_counted, reporters)) >= sum(map(is_counted, answered))
+        return self.answers.is_disputed_among(lambda key: key in witnesses)
 
     # ---------------------------------------------------------------- errors
 
-    def _waiting_error(self) -> GossipbookError | None:
-        guard = self._guard
+    def waiting_error(self) -> GossipbookError | None:
+        guard, recovery = self._guard, self._recovery()
         if guard.key_state is KeyState.BETWEEN_LOGS:
-            return guard.obstacle(())
+            return guard.obstacle(AWAITS_NEXT_LOG)
         if (notice := self._endless_wait_notice()) is not None:
             return guard.refusal() or OwnHeadUnconfirmed(notice)
         if self.awaits_only_recovery:
-            reasons = (wait.reason for wait in self._waits() if wait.remaining_us)
-            return guard.refusal() or OwnHeadUnconfirmed(next(reasons, self._redial_wait.reason))
-        if self._peering.links and not self._reporting_members():
-            causes, remedy = self._causes(), self._remedy()
-            if not self._replica.has_begun:
-                return guard.obstacle([LACKS_FIRST_STATE, *causes], remedy=remedy or KEEP_FOUNDER)
-            if self._is_log_incomplete() and not causes:
-                return guard.obstacle([HAS_GAP], remedy=remedy or "Join a peer that holds them")
-        return super()._waiting_error()
-
-    def _awaited(self) -> str | None:
-        return next(filter(None, (wait.awaited for wait in self._waits())), None)
+            reason = recovery.reason if recovery.remaining_us else self._redial_wait.reason
+            return guard.refusal() or OwnHeadUnconfirmed(reason)
+        return guard.obstacle(self.answers.second_process() or self._why_unconfirmed())
 
     def _endless_wait_notice(self) -> str | None:
         """Return whom a wait is for, unless a second process or an upgrade comes first."""
-        notice = self._awaited()
-        if notice is None or self._reporting_members() or self._awaits_upgrades():
+        notice = self._recovery().awaited
+        if notice is None or self.answers.reporting_members() or self.answers.awaits_upgrades():
             return None
         problems = [] if self._peering.links else self._causes()
         return f"{notice}. No peer is linked: {'; '.join(problems)}" if problems else notice
 
-    def _objection_of(self, link: Link) -> str | None:
-        if self._is_later_log(self._missing_count(link)):
-            return f"{short(link.peer_id)} holds a later log of our key"
-        if self.is_confirmed_by(link) and not self._access.may_read(link.peer_id):
-            return f"{short(link.peer_id)} is linked but not known to be a member"
-        return super()._objection_of(link)
+    def _why_unconfirmed(self) -> str:
+        causes, remedy = self._causes(), self.answers.remedy() or self._remedy()
+        if self._peering.links and not self._replica.has_begun:
+            causes, remedy = [LACKS_FIRST_STATE, *causes], remedy or KEEP_FOUNDER
+        elif self._peering.links and self._is_log_incomplete() and not causes:
+            causes, remedy = [HAS_GAP], remedy or "Join a peer that holds them"
+        if self._findings.is_log_damaged:
+            return DAMAGED.format(self.answers.summary(causes))
+        return UNCONFIRMED.format(self.answers.explain(causes, remedy, if_no_address=AWAIT_A_PEER))
 
-    def _cause_beyond_links(self) -> str | None:
+    def _causes(self) -> list[str]:
+        if self._has_open_claim():
+            return self.answers.causes(UNLINKED_CLAIM)
         missing = self._length_written - self._length
-        if missing > 0 and self._peering.links and not self._has_open_claim():
-            what = "a later log" if self._is_later_log(missing) else f"{missing} more entries"
-            return f"this key has signed {what}, which no link holds"
-        return super()._cause_beyond_links()
-
-    def _is_later_log(self, missing_count: int) -> bool:
-        """Return whether a difference of lengths is no count, because it spans a fork."""
-        length = self._length
-        return (length + missing_count) // GENERATION_NUMBERS > length // GENERATION_NUMBERS
+        if missing <= 0 or not self._peering.links:
+            return self.answers.causes(None)
+        what = "a later log" if self.answers.is_later_log(missing) else f"{missing} more entries"
+        return self.answers.causes(f"this key has signed {what}, which no link holds")
 
     def _remedy(self) -> str | None:
-        if remedy := super()._remedy():
-            return remedy
-        if self._length < self._proven_length and self._peering.links:
+        sealed, links = self._replica.sealed, self._peering.links
+        if self._length < self._findings.earlier_runs.mark.proven_length and links:
             return f"Join a peer that holds them. If none is left, see {STOPPED_RECOVERY}"
-        if self._is_sole_witness and self._are_votes_unknown():
+        if self._sole_witness.is_this_peer and self._queries.are_votes_unknown():
             return None if self._peering.member_links() else NO_MEMBER
         if self._redial_wait.has_no_limit:
             return f"The store was lost. {WAYS_OUT}"
-        return None
+        is_last_member = [*(sealed.members or ())] == [self._own_id]
+        has_history = sealed.number > self._replica.genesis.first_seal
+        return LAST_MEMBER if is_last_member and has_history else None

@@ -5,10 +5,9 @@ two more ways for a link to show that it knows our key: it delivers a seal that 
 made, or it is a witness with an intact store.
 """
 
-from collections.abc import Callable
-
 from gossipbook.finality.signing.consent import ACCEPT_LOSS, Consent
 from gossipbook.finality.signing.first_state import KeyFindings
+from gossipbook.finality.signing.queries import Queries
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.overlay.peering import Peering
 from gossipbook.gossip.overlay.status_flags import StatusFlag
@@ -40,7 +39,7 @@ def redial_policy(
     peering: Peering,
     findings: KeyFindings,
     consent: Consent,
-    awaits_operator: Callable[[], bool],
+    queries: Queries,
 ) -> RedialPolicy:
     """Return the policy. A sole witness whose key is new, but old, waits as if its store were lost.
     That wait always ends.
@@ -61,7 +60,7 @@ def redial_policy(
         is_needed=findings.is_store_lost or (is_key_old and findings.are_votes_in_doubt),
         times_out=lambda: context.config.rejoin_times_out or consent.accepts_loss or is_key_old,
         is_key_known=is_key_known,
-        awaits_operator=awaits_operator,
+        awaits_operator=lambda: queries.recovery().awaits_operator,
         reason=AWAITS_REDIALS,
         reason_without_limit=AWAITS_LOG,
     )

@@ -13,10 +13,11 @@ Modules, in reading order::
     batch, sign, persist, send  own_log.py, signer.py, round_cap.py
     which log is ours           pens.py
     whether signing is safe     guard.py
-    the start                   start.py, first_link.py, your_head.py, duplicate_reports.py
+    the start                   start.py, start_policy.py, first_link.py
+    what the links report       answers.py, your_head.py, duplicate_reports.py
     a lost store                redial_wait.py, store_recovery.py
     retries                     idempotency.py
     constructing all these      components.py
 
-With witnesses, a key has only one log, so subclasses in ``finality/signing/`` add stricter rules.
+With witnesses, a key has only one log, so ``finality/signing/`` passes in stricter policies.
 """

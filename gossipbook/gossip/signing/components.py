@@ -1,5 +1,7 @@
 """The components that turn submissions into entries of a peer's own log."""
 
+from collections.abc import Callable
+
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.signing.first_link import FirstLink
@@ -10,6 +12,7 @@ from gossipbook.gossip.signing.pens import Pens, Writer
 from gossipbook.gossip.signing.redial_wait import RedialPolicy, RedialWait
 from gossipbook.gossip.signing.signer import Signer
 from gossipbook.gossip.signing.start import Findings, Start, examine
+from gossipbook.gossip.signing.start_policy import StartPolicy
 from gossipbook.gossip.signing.store_recovery import StoreRecovery
 from gossipbook.identity import Keypair
 from gossipbook.replica.stored import StoredState
@@ -23,19 +26,29 @@ class Signing:
         context: Context,
         gossip: Gossip,
         findings: Findings,
+        stored: StoredState,
         *,
         own: OwnLog,
         redial_wait: RedialWait,
-        first_link: FirstLink,
-        store_recovery: StoreRecovery,
+        policy: StartPolicy,
+        are_votes_unknown: Callable[[], bool] = lambda: False,
     ) -> None:
         self.findings = findings
         self.own = own
         self.redial_wait = redial_wait
-        self.first_link = first_link
-        self.store_recovery = store_recovery
+        self.policy = policy
+        self.store_recovery = StoreRecovery(
+            context,
+            write_queue=gossip.write_queue,
+            stored=stored,
+            findings=findings,
+            guard=own.guard,
+            policy=policy,
+            redial_wait=redial_wait,
+            are_votes_unknown=are_votes_unknown,
+        )
         self.signer = Signer(
-            context, gossip, own=own, first_link=first_link, store_recovery=store_recovery
+            context, gossip, own=own, policy=policy, store_recovery=self.store_recovery
         )
         redial_wait.end_callbacks.append(self.signer.on_wait_changed)
 
@@ -64,22 +77,7 @@ def plain_signing(
     redial_wait = RedialWait(
         context, peering, findings, RedialPolicy(is_needed=findings.is_store_lost)
     )
-    first_link = FirstLink(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
-    store_recovery = StoreRecovery(
-        context,
-        write_queue=gossip.write_queue,
-        stored=stored,
-        findings=findings,
-        guard=guard,
-        first_link=first_link,
-        redial_wait=redial_wait,
-    )
+    policy = FirstLink(context, gossip, findings=findings, own=own, redial_wait=redial_wait)
     return Signing(
-        context,
-        gossip,
-        findings,
-        own=own,
-        redial_wait=redial_wait,
-        first_link=first_link,
-        store_recovery=store_recovery,
+        context, gossip, findings, stored, own=own, redial_wait=redial_wait, policy=policy
     )

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from gossipbook.gossip.framework.decoding import read_bytes, read_int, require
 from gossipbook.identity import PeerId
 from gossipbook.log.frontier import Head, pack_heads, unpack_heads
+from gossipbook.log.ids import is_further_log, key_of_log
 from gossipbook.replica.replica import Replica
 
 MAX_FURTHER_HEADS = 32
@@ -24,10 +25,19 @@ class YourHead(NamedTuple):
 
     @classmethod
     def of(cls, key: PeerId, replica: Replica) -> YourHead:
+        if replica.has_witnesses:
+            return cls(replica.head(replica.log_id_of(key)))
         latest = replica.key_logs.latest(key, MAX_FURTHER_HEADS + 2)
         further = [replica.head(log.author) for log in latest if log.author != key]
         entry_count = replica.key_logs.entry_count(key) if len(further) > MAX_FURTHER_HEADS else 0
         return cls(replica.head(key), tuple(further[:MAX_FURTHER_HEADS]), entry_count)
+
+    def is_about(self, key: PeerId, *, has_witnesses: bool) -> bool:
+        """Return whether it lists only logs of this key, of the kinds that the network has."""
+        log, further = self.head.author, [head.author for head in self.further]
+        if has_witnesses:
+            return key_of_log(log) == key and not (is_further_log(log) or further)
+        return log == key and all(key_of_log(it) == key and is_further_log(it) for it in further)
 
     def fields(self) -> Iterable[Any]:
         heads = pack_heads([self.head, *self.further])

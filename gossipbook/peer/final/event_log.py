@@ -20,7 +20,7 @@ import trio
 
 from gossipbook.finality.finality import Finality
 from gossipbook.finality.signing.fair_share import THROTTLED
-from gossipbook.finality.signing.guard import OTHER_COPY
+from gossipbook.finality.signing.fork_policy import OTHER_COPY
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.gossip.framework.events import CommandsVoided, FellBehind, ForkProven
 from gossipbook.gossip.framework.interface import Address, Warn

@@ -14,7 +14,7 @@ from gossipbook.finality.consensus.eligibility import LACKS_RECORDED_SEAL
 from gossipbook.finality.replica.closes import is_halted_for_good
 from gossipbook.finality.replica.replica import SealedReplica, as_sealed, checkpoints_of
 from gossipbook.finality.replica.roster import RosterProposal
-from gossipbook.finality.signing.guard import OTHER_COPY
+from gossipbook.finality.signing.fork_policy import OTHER_COPY
 from gossipbook.finality.signing.recovery_wait import AWAITS_MEMBERS
 from gossipbook.finality.sync.missing_handovers import STUCK
 from gossipbook.genesis import Market, time_at

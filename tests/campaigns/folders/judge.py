@@ -79,9 +79,9 @@ class Judge:
             current_process.get().machine.met.add(link.peer_id)
             on_your_head(check, link, message)
 
-        def reported(check, link, message):
+        def reported(check, link):
             self._run().reports_s.setdefault(link.peer_id, trio.current_time())
-            on_key_in_use(check, link, message)
+            on_key_in_use(check, link)
 
         with ExitStack() as stack:
             stack.enter_context(patch.object(OwnLog, "on_persisted", signed))

@@ -1,6 +1,7 @@
 """``Peer.bill``: what it sums, what it waits for, and the warnings of reads that do not wait."""
 
 from contextlib import suppress
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 
@@ -279,7 +280,8 @@ async def test_store_from_a_backup_gives_no_bill_without_a_link():
         await room.close("bob")
         await room.close("ann")
         bob = await room.start("bob")
-        bob.running.own.guard.is_log_corrupt = True
+        signing = bob.running.finality.signing
+        signing.findings = replace(signing.findings, is_log_damaged=True)
         assert await waits(bob.bill("ONE"))
 
 

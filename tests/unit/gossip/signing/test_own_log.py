@@ -76,10 +76,10 @@ def test_nothing_is_signed_before_head_of_own_log_is_confirmed() -> None:
     assert harness.own.next_deadline_us() == deadline_us
     assert harness.own.take_expired(deadline_us - 1) == []
     assert harness.own.take_expired(deadline_us) == [1]
-    obstacle = harness.own.guard.obstacle(["nobody answers at x:1"])
+    obstacle = harness.own.guard.obstacle("nobody answers at x:1")
     assert type(obstacle) is OwnHeadUnconfirmed and "nobody answers at x:1" in str(obstacle)
     harness.own.guard.confirm()
-    assert harness.own.guard.obstacle([]) is None
+    assert harness.own.guard.obstacle() is None
     assert harness.own.next_deadline_us() is None
     assert [token for token, _ in harness.take().submits] == [2]
 
@@ -97,7 +97,7 @@ def test_submission_can_be_withdrawn_until_its_batch_is_signed() -> None:
 def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
     harness = Harness(genesis=WITNESSED)
     harness.own.guard.on_own_entries()
-    assert not harness.own.guard.is_forked and harness.own.guard.obstacle([]) is None
+    assert not harness.own.guard.is_forked and harness.own.guard.obstacle() is None
     harness.own.submit(Submit(1, (buy(1),)), 0)
     harness.take()
     harness.own.guard.on_own_entries()
@@ -106,7 +106,7 @@ def test_unknown_entries_in_our_log_block_signing_once_we_have_signed() -> None:
     harness.own.guard.on_own_entries()
     assert not harness.own.guard.is_forked, "no fork is proven, so the key is usable"
     for _ in range(2):
-        error = harness.own.guard.obstacle([])
+        error = harness.own.guard.obstacle()
         assert type(error) is OwnHeadUnconfirmed and "stop one of the two" in str(error)
         harness.own.submit(Submit(2, (buy(1),)), 0)
         batch, ((_, error),) = harness.own.take_batch(NOW)

@@ -589,7 +589,10 @@ def test_new_link_has_time_to_object_before_a_signer_signs_unasked(
 ) -> None:
     peer = Peer(genesis=WITNESSED)
     peer.submit(1)
-    head_check, head = peer.protocol.finality.signing.head_check, peer.protocol.replica.head(key(1).peer_id)
+    head_check, head = (
+        peer.protocol.finality.signing.head_check,
+        peer.protocol.replica.head(key(1).peer_id),
+    )
     assert head_check.may_sign_unasked()
     peer.link(1, 2, b"", dialled=False)
     if length is not None:
