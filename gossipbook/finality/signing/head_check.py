@@ -14,8 +14,8 @@ in the first phase whose condition holds::
     CLAIMED      a peer claims more than we hold          the claim is proven, withdrawn or expires
     GRACE        otherwise: other links may yet object    its time is up, or all have answered
 
-The usual path is ASKING, GRACE, PASSED. The peer then signs, unless ``redial_wait.py`` or
-``recovery_wait.py`` delays it.
+The usual path is ASKING, GRACE, PASSED. The peer then signs, unless ``recovery_wait.py`` or
+``gossip/signing/redial_wait.py`` delays it.
 
 Until its first entry, these events restart the check: a link's first answer is a claim or begins a
 dispute, own entries arrive, the user adds an address, a lost store regains its admission, or a
