@@ -43,11 +43,12 @@ RELEASED = {
     "0.14.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
     "0.15.0": Formats(3, 4, 8, "4", "4", "1", ledger_file=1),
     "0.16.0": Formats(3, 5, 9, "5", "5", "1", ledger_file=1),
+    "0.17.0": Formats(3, 6, 10, "6", "6", "1", ledger_file=1),
 }
 """The formats of each released version. These entries never change."""
 
 UNRELEASED = {
-    "0.17.0": Formats(3, 6, 10, "6", "6", "1", ledger_file=1),
+    "0.18.0": Formats(3, 6, 10, "6", "6", "1", ledger_file=1),
 }
 """The formats of the version under development. Keep the entry in step with the code, and move it
 to ``RELEASED`` at the release.
