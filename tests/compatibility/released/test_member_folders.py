@@ -73,6 +73,7 @@ def test_same_commands_resume_the_market(packed: Path, tmp_path: Path) -> None:
         assert not ann.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
         for name in ("bob", "José"):
             members.run(name, "join", invitation)
+        assert ann.ask("rejoin")["recovering"]
         members.trade("ann", "José", final_count=3)
 
         assert "has restarted" in members.fail("dan", "join", invitation)
@@ -96,6 +97,7 @@ def test_market_resumes_under_its_successor(packed: Path, tmp_path: Path) -> Non
         assert not bob.ask("status")["can_sign"], "a copy waits for a member to confirm its log"
         members.run("ann", "start", *TERMS)
         members.run("cat", "join", invitations["cat"])
+        assert bob.ask("rejoin")["recovering"]
         members.trade("cat", "ann", final_count=3)
         assert witnesses_at(bob) == {"bob"}
         members.stop(*members.running)

@@ -33,7 +33,7 @@ async def test_folder_opens_with_its_state_and_only_bobs_has_the_order(name, rec
 
 @pytest.mark.long
 async def test_unsent_order_counts_at_a_meeting_after_the_close(recorded, tmp_path):
-    results = await meet_and_halt(tmp_path, recorded["unsent"])
+    results = await meet_and_halt(tmp_path, recorded["unsent"], is_copy=True)
     assert differences(recorded["met"], results) == []
     assert {result["unsent"] for result in results.values()} == {"filled"}
     bills = {name: result["bill"] for name, result in results.items()}

@@ -66,10 +66,12 @@ async def read_alone(home: Path, name: str, unsent: str) -> dict[str, Any]:
         return {"peer": contents(peer, [unsent]), "terms": await terms_and_ledgers(peer)}
 
 
-async def meet_and_halt(home: Path, unsent: str) -> dict[str, Any]:
+async def meet_and_halt(home: Path, unsent: str, *, is_copy: bool = False) -> dict[str, Any]:
     """Let all members meet after the close, and return the result that each of them sees."""
     async with running_on(NEXT_MEETING, home) as start:
         peers = {name: await start(name, gb.open_folder, home / name) for name in MEMBERS}
+        if is_copy:
+            peers["ann"].rejoin()
         for peer in peers.values():
             await peer.wait_until_caught_up()
         await gb.wait_until_equal([*peers.values()])
