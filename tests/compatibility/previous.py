@@ -1,4 +1,4 @@
 """Names the previous release, with whose programs, results and figures today's are compared."""
 
-PREVIOUS_RELEASE = "437f020c"
-PREVIOUS_VERSION = "0.16.0"
+PREVIOUS_RELEASE = "bb0747de"
+PREVIOUS_VERSION = "0.17.0"

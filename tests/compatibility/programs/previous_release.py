@@ -19,20 +19,7 @@ class Step(NamedTuple):
     """The words of the changelog's newest section that ask for this edit."""
 
 
-STEPS: list[Step] = [
-    Step(
-        "docs/guides/testing_finality.md",
-        "TradeWithProgram(counterparty=1, nth=5)",
-        "TradeWithProgram(counterparty=1, nth=5, optional=True)",
-        "add `optional=True` to",
-    ),
-    Step(
-        "docs/guides/experiments.md",
-        "0.062 s, 97% interval 0.060 to 0.079\nideas:flood: 0.054 s, 97% interval 0.048 to 0.060",
-        "0.063 s, 97% interval 0.054 to 0.070\nideas:flood: 0.056 s, 97% interval 0.050 to 0.068",
-        "record expected outputs anew",
-    ),
-]
+STEPS: list[Step] = []
 
 MOVED: dict[str, str] = {}
 """Replacements in the release's tests, for the internal names and test helpers that have moved
@@ -80,19 +67,22 @@ PROGRAMS = [
         "README.md",
         ("README.md",),
         "project/test_readme.py",
-        ("test_two_terminals_and_the_app_trade_as_shown", "test_app_passes_its_property_test"),
+        (
+            "test_commands_work_as_pasted_in_a_fresh_checkout",
+            "test_app_trades_once_despite_a_lost_store_and_kills_during_its_recovery",
+        ),
     ),
     page("tutorial.md"),
     page("final_trades.md"),
     page("guides/asyncio.md"),
+    page("guides/bots.md"),
     page("guides/equal_peers.md"),
+    page("guides/fleet.md"),
+    page("guides/hosting.md"),
     page("guides/ledger.md"),
     page("guides/markets.md"),
-    page("guides/offline_members.md"),
     page("guides/protocols.md"),
     page("guides/testing.md"),
-    page("guides/testing_finality.md"),
-    page("guides/trading_program.md"),
     page("reference/orders.md"),
     page("reference/testing.md"),
     Program(
@@ -103,16 +93,17 @@ PROGRAMS = [
     ),
     Program(
         "hosts",
-        ("docs/guides/autopilot.md", "docs/guides/markets.md", "docs/guides/members.md"),
+        ("docs/guides/markets.md", "examples/contest/*"),
         "project/test_taught_hosts.py",
         (
             "test_loop_of_rounds_goes_on_after_a_restart",
             "test_guest_buys_once_although_it_joins_twice_and_ask_halts",
+            "test_host_of_the_contest_invites_closes_and_bills",
         ),
     ),
     Program(
         "bots",
-        ("docs/guides/trading_program.md", "examples/settlement.py"),
+        ("docs/guides/bots.md", "examples/settlement.py"),
         "project/test_taught_bots.py",
         (
             "test_guide_records_each_fill_once_across_a_restart",
@@ -145,7 +136,7 @@ PROGRAMS = [
     ),
     Program(
         "typed_market.py",
-        ("examples/typed_market.py", "docs/guides/equal_peers.md"),
+        ("examples/typed_market.py", "docs/final_trades.md", "docs/guides/equal_peers.md"),
         "project/test_typed_market.py",
         (
             "test_guide_prints_the_example",
@@ -154,17 +145,16 @@ PROGRAMS = [
         ),
     ),
     Program(
-        "guides/adding_witnesses.md",
-        ("docs/guides/equal_peers.md", "docs/guides/adding_witnesses.md"),
+        "guides/witnesses.md",
+        ("docs/guides/equal_peers.md", "docs/guides/witnesses.md"),
         "project/test_typed_market.py",
         ("test_adding_a_witness_keeps_trades_positions_and_books",),
     ),
     Program(
         "own_database.py",
-        ("examples/own_database.py", "docs/guides/equal_peers.md"),
+        ("examples/own_database.py", "examples/typed_market.py"),
         "project/test_own_database.py",
         (
-            "test_guide_prints_the_examples_functions",
             "test_table_follows_rollbacks_while_running_and_while_stopped",
             "test_restart_drops_trades_that_the_peer_has_rolled_back_unseen",
             "test_reader_that_has_lagged_subscribes_again",
@@ -178,7 +168,7 @@ PROGRAMS = [
     ),
     Program(
         "four_witnesses.py",
-        ("examples/four_witnesses.py", "docs/guides/adding_witnesses.md"),
+        ("examples/four_witnesses.py", "docs/guides/witnesses.md"),
         "project/test_four_witnesses.py",
         ("test_five_peers_end_with_one_root_after_the_first_was_killed",),
     ),
@@ -186,6 +176,13 @@ PROGRAMS = [
         "contest/*",
         "project/test_contest.py",
         "test_bills_equal_the_ledger_after_a_bot_and_the_host_were_killed",
+    ),
+    example("final_bot/*", "project/test_final_bot.py", "test_example_passes"),
+    example(
+        "fleet/*",
+        "project/test_fleet.py",
+        "test_both_sides_start_a_job_for_each_trade",
+        "test_property_test_passes",
     ),
     example(
         "protocols/*",
@@ -199,20 +196,17 @@ PROGRAMS = [
         "protocols/compare.py",
         "project/test_protocols.py",
         "test_comparison_prints_a_line_for_each_protocol",
-        has_soak_tests=True,
     ),
     Program(
         "study/study.py",
         ("examples/study/study.py", "docs/guides/experiments.md"),
         "project/test_study.py",
         ("test_installed_study_has_the_same_results_when_resumed_and_on_dask",),
-        has_soak_tests=True,
     ),
     example(
         "study/rumours.*",
         "project/test_published_results.py",
         "test_blind_push_follows_the_residue_law",
-        has_soak_tests=True,
     ),
     example(
         "zero_intelligence/*traders.py",

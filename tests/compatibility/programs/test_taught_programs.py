@@ -86,6 +86,8 @@ def test_listed_tests_exist_and_only_the_declared_ones_are_soak_tests(checkout: 
         ("not power", [program for program in PROGRAMS if program.has_soak_tests]),
     ):
         node_ids = [node_id for program in programs for node_id in program.node_ids]
+        if not node_ids:  # pytest would collect all tests
+            continue
         done = run_pytest(checkout, "--collect-only", "-m", selection, *node_ids)
         assert done.returncode == 0, done.stdout + done.stderr
         assert [node_id for node_id in node_ids if node_id not in done.stdout] == []

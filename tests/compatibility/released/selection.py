@@ -22,6 +22,7 @@ IN_CI = {
     "a6f8d382": ["recoveries.tar.gz"],  # 0.14: recovery marks
     "0aada3ed": ["packed.tar.gz", "forked.tar.gz", "studies.tar.gz"],  # 0.15: caches, warnings
     "437f020c": ["*"],  # 0.16: store 9, tape 5, network file 5
+    "bb0747de": ["*"],  # 0.17: store 10, tape 6, network file 6, usage records, families
 }
 """The patterns of each release's files that CI opens, with the formats that they introduce."""
 

@@ -41,8 +41,9 @@ def test_network_file_keeps_its_cap(release: Path) -> None:
 @virtual_time
 @each_release
 async def test_raised_level_and_its_cap_still_hold(release: Path, tmp_path: Path) -> None:
-    async with load_store(release / "raised.db.gz", tmp_path).opening() as alice:
-        assert alice.protocol_level == 2
+    released = load_store(release / "raised.db.gz", tmp_path)
+    async with released.opening() as alice:
+        assert alice.protocol_level == released.recorded["terms_and_ledgers"]["level"] >= 2
         assert (await alice.place(SELL)).order.reason == "too-many-orders"
         await alice.cancel_orders("CAPPED")
         assert (await alice.place(SELL)).order.reason is None

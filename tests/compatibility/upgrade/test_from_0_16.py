@@ -4,8 +4,7 @@ from datetime import timedelta
 
 import pytest
 import trio
-from compatibility.previous import PREVIOUS_RELEASE
-from compatibility.upgrade.mixed_network import KEYS, NAMES, mixed_network
+from compatibility.upgrade.mixed_network import KEYS, NAMES, RELEASE_0_16, mixed_network
 from support.trio_peers import keypair
 from support.virtual_time import virtual_time
 
@@ -13,7 +12,7 @@ import gossipbook as gb
 
 pytestmark = [pytest.mark.long, virtual_time]
 
-RELEASE = PREVIOUS_RELEASE
+RELEASE = RELEASE_0_16
 PAIR, WITNESSES = NAMES[:2], NAMES[:4]
 HOUR = timedelta(hours=1)
 EQUAL_PEERS = {"members": PAIR, "witnesses": 0, "checkpoint_every": 16_384}

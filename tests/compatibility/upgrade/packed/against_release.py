@@ -130,17 +130,11 @@ def _require_equal(label: object, ours: object, theirs: object) -> None:
 
 
 def _plain(value: Any) -> Any:
-    """Return a value without the classes of its release, and with the fields that == ignores.
-
-    The release has no references, and its fills end with their expiry.
-    """
-    if type(value).__name__ == "Fill":
-        return _plain(value[:7])
+    """Return a value without the classes of its release, and with the fields that == ignores."""
     if isinstance(value, list | tuple):
         return [*map(_plain, value)]
     if is_dataclass(value):
         names = [field.name for field in fields(value) if not field.name.startswith("_")]
-        names = [name for name in names if not name.endswith("ref") or getattr(value, name)]
         contents = [_plain(getattr(value, name)) for name in names]
         return type(value).__name__, contents
     return value
