@@ -82,6 +82,7 @@ alice  replace-key bob {DAVE.peer_id.hex()}
 alice  wait seconds 1
 alice  news
 alice  join nowhere
+alice  rejoin
 alice  status
 alice  whoami
 alice  help buy
