@@ -23,7 +23,7 @@ from support.programs import ROOT
 TAUGHT = "README.md", "docs", "examples"
 MODULES = sorted({f"tests/{program.module}" for program in PROGRAMS})
 TODAYS_FOLDERS = "gossipbook", "bench", "tests"
-TODAYS_FILES = "pyproject.toml", "constraints.txt", "LICENSE"
+TODAYS_FILES = "pyproject.toml", "constraints.txt", "LICENSE", ".gitignore"
 
 CODE = re.compile(
     r"^```.*?^```$|^    [^\n]*|`(?:await )?peer\.\w+\([^`]*`", re.DOTALL | re.MULTILINE
@@ -45,6 +45,8 @@ def build_checkout(folder: Path, steps: Iterable[Step]) -> Path:
     archiving = ["git", "archive", PREVIOUS_RELEASE, *TAUGHT, *MODULES]
     archive = subprocess.check_output(archiving, cwd=ROOT)
     subprocess.run(["tar", "x", "-C", folder], input=archive, check=True)
+    # The README's test asks git for the files that a clone would have.
+    subprocess.run(["git", "init", "--quiet"], cwd=folder, check=True)
     for step in steps:
         apply(step, folder)
     for old, new in MOVED.items():
