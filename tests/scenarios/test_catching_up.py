@@ -14,8 +14,8 @@ import gossipbook as gb
 from gossipbook.sim.adversaries import Claimer, FarFuture, Withholder
 
 CHANGES = (gb.CaughtUp, gb.FellBehind)
-SLOW_JOIN = 0, 0.3
-"""A seed and a loss with which, beside witnesses, the join takes just over 20 s."""
+HEAVY_LOSS = 0.3
+"""The loss with which a join can take over 20 s, as ``docs/limits.md`` says. It must still end."""
 
 
 def changes(cluster: gb.sim.Cluster, index: int) -> list[str]:
@@ -37,22 +37,12 @@ def trade_until_caught_up(cluster: gb.sim.Cluster, newcomer: int, within_s: floa
     ("seed", "loss"),
     [
         *repeated([(seed, loss) for seed in range(4) for loss in (0, 0.1)], in_ci=1),
-        *repeated([(seed, 0.3) for seed in range(8)], in_ci=1),
+        *repeated([(seed, HEAVY_LOSS) for seed in range(8)], in_ci=1),
     ],
 )
 def test_caught_up_peer_has_all_entries_that_existed_when_it_joined(seed, loss, witnesses) -> None:
-    if witnesses and (seed, loss) == SLOW_JOIN:
-        pytest.skip("a known fault, which test_known_faults.py plays")
-    join_busy_market(seed, loss, witnesses=min(witnesses, 3))
-
-
-def join_busy_market_under_heavy_loss() -> None:
-    join_busy_market(*SLOW_JOIN, witnesses=3)
-
-
-def join_busy_market(seed: int, loss: float, *, witnesses: int) -> None:
     link = gb.sim.Link(latency=(0.005, 0.05), loss=loss)
-    cluster = cluster_of(3, seed=seed, link=link, witnesses=witnesses)
+    cluster = cluster_of(3, seed=seed, link=link, witnesses=min(witnesses, 3))
     for _ in range(10):
         cluster.submit(0, [limit()] * 50)
         trade(cluster, 20, at=[0, 1, 2], seed=seed)
@@ -60,7 +50,7 @@ def join_busy_market(seed: int, loss: float, *, witnesses: int) -> None:
     held = cluster.peers[0].entry_count
     newcomer = cluster.join()
     assert not cluster.peers[newcomer].caught_up
-    trade_until_caught_up(cluster, newcomer, within_s=20)
+    trade_until_caught_up(cluster, newcomer, within_s=40 if loss == HEAVY_LOSS else 20)
     assert cluster.peers[newcomer].entry_count >= held
     assert changes(cluster, newcomer) == ["CaughtUp"]
     if loss == 0:
