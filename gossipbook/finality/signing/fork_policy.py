@@ -89,8 +89,8 @@ class OneLogPolicy:
         return NotAMember(
             f"other peers keep refusing the key {short(self._own_id)} as a non-member, so it has "
             "probably been removed or replaced; ask a witness. One that has lost its store must "
-            "restart with --rejoin (rejoin=True). This peer keeps dialling, and resumes if it gets "
-            "a link"
+            "start without --alone, and follow its advice. This peer keeps dialling, and resumes "
+            "if it gets a link"
         )
 
     def _ended_error(self, guard: SigningGuard) -> IdentityForked | NotAMember:

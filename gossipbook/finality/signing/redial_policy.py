@@ -18,8 +18,8 @@ AWAITS_REDIALS = (
     "this peer rejoins without its log, and no linked peer can confirm it. Before it signs, it "
     "waits up to {seconds} s, over all restarts, for a peer that can, because signing too early "
     "would disable the key and change past trades. A peer that holds entries which this store "
-    "lacks ends the wait, so name one (bootstrap, --join). To begin afresh, delete key and store "
-    "together"
+    "lacks ends the wait, so name one (bootstrap, --join). A witness may then still await its "
+    "votes, as `health` shows. To begin afresh, delete key and store together"
 )
 
 WAYS_OUT = (

@@ -5,6 +5,7 @@ holds Ann's order, which has the price 50.
 """
 
 import os
+import re
 import shutil
 import sqlite3
 import time
@@ -21,6 +22,7 @@ from support.trio_peers import rejoin_if_asked
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook.cli.prompt.session import Session
 from gossipbook.finality.signing.first_state import FirstState
 from gossipbook.key_usage import record_networks
 from gossipbook.peer import inspection
@@ -391,6 +393,50 @@ async def test_first_start_of_an_old_key_that_finds_nobody_can_be_repeated():
         await trio.sleep(10)
     async with club.ann() as ann, club.member(BOB):
         await ann.place(ORDER)
+
+
+@virtual_time
+async def test_restart_does_not_end_the_wait_of_an_old_original():
+    club = Club()
+    age_key()
+    DISK.rename("laptop")
+    DISK.mkdir()
+    shutil.copy("laptop/ann.key", DISK)
+    async with club.ann(alone=True):
+        pass
+    await club.trade()
+    DISK.rename("server")
+    Path("laptop").rename(DISK)
+    async with club.ann():
+        await trio.sleep(1)
+    async with club.ann() as ann, club.member(CAT):
+        assert not ann.can_submit
+    await club.check_recovery()
+
+
+@virtual_time
+async def test_start_that_cannot_listen_leaves_the_key_unused():
+    club = Club()
+    async with club.open(BOB):
+        taken = club.network.transport(f"at-{BOB}")
+        with pytest.raises(gb.GossipbookError):
+            async with gb.open_peer(club.genesis, DISK / "ann.key", transport=taken):
+                pass
+    async with club.ann(store=None) as ann:
+        assert ann.can_submit
+
+
+@virtual_time
+async def test_typed_remedy_ends_the_wait_for_members_that_are_gone():
+    club = Club()
+    await club.trade()
+    move_to_another_disk()
+    async with club.ann() as ann:
+        await Session(ann).answer("rejoin")
+        await trio.sleep(60)
+        await Session(ann).answer(re.search(r"type `(.*?)`", ann.submit_obstacle)[1])
+        with trio.fail_after(60):
+            await ann.place(ORDER, retry=True)
 
 
 @virtual_time

@@ -227,7 +227,7 @@ async def test_sole_witness_with_a_lost_store_is_named_as_a_cause_and_rejoin_end
             await witness.approve(gb.Admit(guest.peer_id, witness=False))
             await until(lambda: guest.can_submit, "the guest is admitted", within_s=60)
         async with at(1, "witness", alone=True):  # which vouches for the empty store
-            with trio.fail_after(100), pytest.raises(gb.NotAMember, match="--rejoin"):
+            with trio.fail_after(100), pytest.raises(gb.NotAMember, match="without --alone"):
                 await guest.place(limit(), client_id=1)
         async with at(1, "witness", rejoin=True):
             await until(guest.peers, "the witness accepts the guest", within_s=60)

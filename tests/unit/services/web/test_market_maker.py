@@ -23,7 +23,7 @@ import pytest
 import trio
 from support.co_op import CO_OP, FINER_TEA, pass_live_checkpoints, tea
 from support.programs import ROOT
-from support.trio_peers import keypair, until
+from support.trio_peers import as_unused, keypair, until
 from support.virtual_time import real_time
 
 import gossipbook as gb
@@ -125,7 +125,8 @@ def json_lines(path: Path) -> list[Any]:
 
 def open_member(name: str, *linked: gb.Peer, **more: Any) -> AbstractAsyncContextManager[gb.Peer]:
     transport, addresses = gb.TlsTransport("127.0.0.1:0"), [str(peer.address) for peer in linked]
-    return gb.open_peer(GENESIS, KEYS[name], transport=transport, bootstrap=addresses, **more)
+    key = as_unused(KEYS[name]) if name == "witness" else KEYS[name]
+    return gb.open_peer(GENESIS, key, transport=transport, bootstrap=addresses, **more)
 
 
 @asynccontextmanager
