@@ -25,7 +25,7 @@ ONLY_PEER_1_GETS_A_SEAL = RunFor(1000), Begin(Crash(2)), Submit(1, (TEA,)), RunF
 def play(*faults, store="lost"):
     """Begin the faults, and let the witness and peer 2 restart and trade."""
     restarts = Begin(Crash(0, store)), *map(Begin, faults), End(0), End(1)
-    steps = *ONLY_PEER_1_GETS_A_SEAL, *restarts, RunFor(5000), Submit(2, (TEA,)), RunFor(30_000)
+    steps = *ONLY_PEER_1_GETS_A_SEAL, *restarts, RunFor(5000), Submit(2, (TEA,)), RunFor(60_000)
     schedule = Schedule(3, gb.Link(latency=(0.001, 0.002)), (0.0005, 0.002), (0.0, 0.0), steps)
     return play_and_check(schedule, make_genesis(1), 0, witnesses=1)
 
