@@ -46,6 +46,7 @@ def test_new_network_starts_with_a_quorum_whose_operators_rejoin():
     club = Club(4, witnesses=4)
     club.crash(Z)
     club.lose_store(A, B, C, rejoin=False)
+    club.run_for(0.1)  # in which each operator gives the command
     club.peers[A].place(ORDER, deadline=4)
 
 
