@@ -176,3 +176,16 @@ def test_change_that_was_made_excuses_no_later_revision_after_a_restart():
     approve(cluster, [1, 2, 3], listing(max_open_orders=5))
     restarted = OwnApprovals(witness.replica, witness.peer_id, list)
     assert restarted.expected("TEA").max_open_orders == 5
+
+
+@pytest.mark.parametrize(("is_volunteer", "cap"), [(False, 2), (True, 3)])
+def test_restarted_volunteer_renews_no_listing_that_it_may_only_have_seconded(is_volunteer, cap):
+    cluster = cluster_of(4)
+    witness = cluster.peers[0]
+    approve(cluster, [0], listing(max_open_orders=3))
+    approve(cluster, [0], listing(max_open_orders=2))
+    cluster.crash(0)
+    approve(cluster, [1, 2, 3], listing(max_open_orders=3))
+    replica = cluster.peers[1].replica
+    restarted = OwnApprovals(replica, witness.peer_id, list, lambda: is_volunteer)
+    assert restarted.expected("TEA").max_open_orders == cap
