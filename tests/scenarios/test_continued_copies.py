@@ -141,7 +141,7 @@ async def test_copies_of_all_witnesses_finalize_nothing_until_they_start_alone()
             await trio.sleep(LONG_S)
             return ann.is_final(receipt)
 
-    assert await is_order_final()
+    assert await is_order_final(alone=True)  # keys from seeds are not known to be new
     for name in club.keys:
         copy_files(name, "moved", "*")
         copy_files("moved", name, "*")
@@ -167,6 +167,7 @@ async def test_usage_record_shows_that_an_untouched_original_is_out_of_date():
     Path("ann").rename("original")
     copy_files("original", "ann", "*")
     async with club.open("cat"), club.open("bob"), club.open("ann", "bob", "cat") as ann:
+        ann.rejoin()
         await trio.sleep(LONG_S)
         assert ann.submit_obstacle is None
     await club.trade_without_cat()

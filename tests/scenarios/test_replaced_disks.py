@@ -59,7 +59,7 @@ async def test_founding_peer_resumes_its_log_after_a_disk_replacement(store: Pat
         delete(store)
         network.partition(["alice"])
         async with first_machine(network, store) as alice:
-            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"store is empty.*`rejoin`"):
+            with pytest.raises(gb.OwnHeadUnconfirmed, match=r"store was lost.*`rejoin`"):
                 await alice.submit(limit())
             alice.rejoin()
             with pytest.raises(gb.OwnHeadUnconfirmed, match="has heard from"):

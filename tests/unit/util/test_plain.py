@@ -280,7 +280,9 @@ async def stores_and_transports(call):
         call.note(peer)
     async with call(gb.open_peer, GENESIS, KEYPAIR, name="ann") as peer:
         call.note(peer.name_of(peer.peer_id))
-    async with call(gb.open_peer, CLUB, KEYPAIR, store="store", keep="all", seed=1) as peer:
+    async with call(
+        gb.open_peer, CLUB, KEYPAIR, store="store", keep="all", seed=1, alone=True
+    ) as peer:
         await peer.place(BUY)
     call(gb.continue_network, "store", "next", words=[call(gb.last_word, "store", KEYPAIR)])
     call.note(sorted(Path().iterdir()))
