@@ -41,6 +41,8 @@ class Run:
     """When each member first told it of another process with its key."""
     callers_s: dict[Process, float] = field(default_factory=dict)
     """When each other process was first given an address at which this one answers."""
+    told_s: float = 0.0
+    """When its user first said `rejoin`."""
     has_sealed: bool = False
     refuted_s: float = inf
     """When it received another copy's seal, after it had relied on its own store."""
@@ -67,7 +69,8 @@ class Run:
 
     def has_waited(self, now_s):
         """Return whether members have had the full time of a sole witness's recovery."""
-        return now_s >= self.first_answer_s + RECOVERY_S - TELLING_S
+        began_s = inf if self.awaits_operator else max(self.first_answer_s, self.told_s)
+        return now_s >= began_s + RECOVERY_S - TELLING_S
 
     @property
     def first_answer_s(self):

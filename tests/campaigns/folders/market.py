@@ -201,7 +201,9 @@ class Market:
 
     def rejoin(self, process):
         self.note(f"{process} is told to rejoin")
-        self.judge.runs[process].awaits_operator = False
+        run = self.judge.runs[process]
+        if run.awaits_operator:
+            run.awaits_operator, run.told_s = False, trio.current_time()
         process.peer.rejoin()
 
     def _settle_chown(self, machine):
