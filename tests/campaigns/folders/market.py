@@ -16,7 +16,7 @@ from support.permissions import FILE_TICK_S, reset_permissions
 import gossipbook as gb
 from gossipbook.finality.signing.evidence import FileState
 from gossipbook.peer import inspection
-from gossipbook.peer.final.inspection import needs_rejoin
+from gossipbook.peer.final.inspection import needs_rejoin, roll_call
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.peer.folder.member_folder import MemberFolder
 from gossipbook.util.birth_time import birth_ns
@@ -223,10 +223,11 @@ class Market:
     async def _stop(self, process, *, crashes=False):
         self.note(f"{process} {'crashes' if crashes else 'stops'}")
         self.judge.look_at(process, is_stopping=not crashes)
+        awaits_members = process.is_sole_witness and roll_call(process.peer) is not None
         await (process.crash() if crashes else process.stop())
         machine, is_sole_witness = process.machine, process.is_sole_witness
         may_have_recovered = machine in self._in_doubt and self.judge.may_have_recovered(process)
-        if may_have_recovered and self._reaches_watermark(machine):
+        if may_have_recovered and not awaits_members and self._reaches_watermark(machine):
             self._in_doubt.discard(machine)
         is_trusted = machine not in self._in_doubt
         folder = MemberFolder(machine.folder).watched
