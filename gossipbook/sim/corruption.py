@@ -3,11 +3,15 @@
 It modifies the engine's private state directly, bypassing the code that tracks changes.
 """
 
+from collections.abc import Sequence
+from operator import ne
+
 from gossipbook.book.level import Key
 from gossipbook.book.matching import MatchingEngine
 from gossipbook.book.payload import BUY, SELL
 from gossipbook.identity import short
 from gossipbook.randomness import SeededRandom
+from gossipbook.sim.simulated_peer import SimulatedPeer
 
 
 def corrupt(engine: MatchingEngine, what: str, random: SeededRandom, suffix: bytes = b"") -> str:
@@ -65,3 +69,29 @@ def _corrupt_trades(engine: MatchingEngine, random: SeededRandom, suffix: bytes)
 def _format_key(key: Key) -> str:
     author, seq, index = key
     return f"{short(author)}/{seq}/{index}"
+
+
+def unrepaired(peers: Sequence[SimulatedPeer]) -> list[str]:
+    """Describe each corrupted market that still differs at a peer with the same entries.
+
+    Its cached root hides the corruption, until the peers compare their state of 2 s earlier.
+    Byzantine peers count too: they have signed false data, but their memory is intact.
+    """
+    running = [peer for peer in peers if peer.alive]
+    return [
+        f"peer {peer.index} has not repaired its corrupt memory in {market.symbol}"
+        for peer in running
+        if peer.corrupted
+        for market in peer.genesis.markets
+        if any(_differs(peer, other, market.symbol) for other in running if other is not peer)
+    ]
+
+
+def _differs(peer: SimulatedPeer, other: SimulatedPeer, symbol: str) -> bool:
+    has_same_seal = peer.replica.sealed.id == other.replica.sealed.id
+    if not (has_same_seal and peer.frontier_root == other.frontier_root):
+        return False
+    if peer._replicated_book(symbol).orders != other._replicated_book(symbol).orders:
+        return True
+    newest_first = reversed(peer.trades(symbol)), reversed(other.trades(symbol))
+    return any(map(ne, *newest_first))  # they may have pruned different numbers of trades

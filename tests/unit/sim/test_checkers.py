@@ -272,3 +272,14 @@ def test_books_and_replay_are_checked_at_a_peer_that_lacks_a_listing() -> None:
     assert [peer.genesis.lists("NEW") for peer in cluster.peers] == [True, False]
     check_books(cluster)
     check_replay(cluster)
+
+
+@pytest.mark.parametrize("what", ["book", "trades"])
+def test_convergence_includes_the_repair_of_corrupt_memory(cluster, what):
+    assert cluster.corrupt(1, "ONE", what)
+    with pytest.raises(gb.NotConverged, match="peer 1 has not repaired its corrupt memory in ONE"):
+        cluster.run_until_converged(deadline=0.01)
+    cluster.run_until_converged()
+    first, repaired = cluster.peers[:2]
+    assert repaired.book("ONE").orders == first.book("ONE").orders
+    assert repaired.trades("ONE") == first.trades("ONE")
