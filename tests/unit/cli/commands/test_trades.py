@@ -3,6 +3,7 @@
 import decimal
 import json
 import os
+import re
 import socket
 import sqlite3
 import subprocess
@@ -341,6 +342,10 @@ def test_export_of_release_0_3_store_shows_where_the_ledger_begins(tmp_path: Pat
     before = contents(tmp_path)
     whole = run("trades", store)
     assert whole.exit_code == 0 and "before the network's activation" in whole.stderr
+    bill = run("trades", store, "--net")
+    assert bill.exit_code == 1 and "this bill would lack the earlier ones" in bill.stderr
+    start = re.search(r"--start (\d+)", bill.stderr)[1]
+    assert "would lack" not in run("trades", store, "--net", "--start", start).stderr
     earlier = run("trades", store, "--after", "1970-01-01")
     assert (earlier.exit_code, earlier.stdout) == (1, "")
     assert run("trades", store, "--after", earlier.stderr.split()[-1]).exit_code == 0
