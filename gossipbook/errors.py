@@ -154,8 +154,9 @@ class HistoryUnavailable(HistoryForgotten):
 
 
 class PositionUnknown(GossipbookError):
-    """This peer cannot compute a position or an exposure yet. It still lacks the totals of the
-    trades before its first checkpoint, or the confirmation that its own log is complete.
+    """This peer does not know a member's position, funds, orders or fills yet. It still lacks the
+    history of a lost store, the totals of the trades before its first checkpoint, or the
+    confirmation that its own log is complete. ``Peer.wait_until_caught_up`` waits for them.
     """
 
 

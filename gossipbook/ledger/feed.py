@@ -66,6 +66,8 @@ class FeedReading:
         self._room = limit
         self._reading: Reading | None = None
         self.fills: list[Fill] = []
+        self.is_comparing = False
+        """Whether the yielded block only checks the cursor, and is not worth a wait for a peer."""
         self.awaited_key: PeerId | None = None
         """An unresolved key at whose trade a market has stopped."""
 
@@ -133,7 +135,9 @@ class FeedReading:
         """Return the hash of the trade before this one, or 0 if it cannot be read."""
         if number <= snapshot.first:
             return 0
+        self.is_comparing = True
         yield from self._run(snapshot, Query(start=number - 1, end=number, limit=1))
+        self.is_comparing = False
         return trade_hash(self._reading.page[0]) if self._reading and self._reading.page else 0
 
     def _take_fills(self, trades: Mapping[int, Trade], *, end: int) -> int:

@@ -4,7 +4,10 @@ Programs store it, so its form is fixed. It is URL-safe Base64, without padding,
 a checksum::
 
     [1, network, key, seal number, seal id, after_ms, [symbol, ...], [trade number, ...],
-     [trade hash, ...]]
+     [trade hash, ...], [key, ...]]
+
+The last list has the member's keys at the time of the read. A cursor of release 0.17 lacks it, and
+stands for ``key`` and its predecessors.
 
 Markets are named by their symbols, since a continuation can reorder them.
 
@@ -15,17 +18,18 @@ misses a loss if that trade cannot be read, or has kept its number while earlier
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from fractions import Fraction
+from itertools import takewhile
 from typing import Final, cast
 
 from gossipbook.book.events import Trade
 from gossipbook.errors import EncodingError, HistoryForgotten, UsageError
 from gossipbook.genesis import MAX_START_MS, Genesis, ms_at
-from gossipbook.identity import PeerId
+from gossipbook.identity import PeerId, short
 from gossipbook.util.encoding import decode, encode
 from gossipbook.util.merkle import hash_bytes
 
@@ -60,6 +64,8 @@ class FeedCursor:
     """Each market's next trade, the least recently read first. Others begin with their ledger."""
     hashes: dict[str, int] = field(default_factory=dict)
     """The ``trade_hash`` of the trade before each of those; 0 if it could not be read."""
+    read_prefixes: tuple[bytes, ...] = ()
+    """Of the keys whose fills have been read up to here."""
 
     @staticmethod
     def parse(given: object, genesis: Genesis) -> FeedCursor:
@@ -85,11 +91,32 @@ class FeedCursor:
         markets = tuple(map(str.encode, self.numbers)), tuple(self.numbers.values())
         hashes = tuple(self.hashes[symbol] for symbol in self.numbers)
         seal = self.seal_number, self.seal_prefix
-        return _text_of(encode([1, *names, *seal, self.after_ms, *markets, hashes]))
+        item = [1, *names, *seal, self.after_ms, *markets, hashes, self.read_prefixes]
+        return _text_of(encode(item))
 
     def is_for(self, keys: Iterable[PeerId]) -> bool:
         """Return whether no other key than these has read up to here."""
         return any(key.startswith(self.key_prefix) for key in keys)
+
+    def unread_keys(self, keys: Sequence[PeerId]) -> list[PeerId]:
+        """Return the keys whose trades the cursor has ignored. Give the latest key first."""
+        if not self.numbers:
+            return []
+        if not self.read_prefixes:
+            return [*takewhile(lambda key: not key.startswith(self.key_prefix), keys)]
+        return [key for key in keys if not key.startswith(self.read_prefixes)]
+
+    def read_for(self, keys: Iterable[PeerId]) -> None:
+        """Record that the cursor has passed no unread fill of these keys."""
+        prefixes = {*self.read_prefixes, *(key[:_PREFIX_BYTES] for key in keys)}
+        self.read_prefixes = tuple(sorted(prefixes))
+
+    def gained_key_error(self, key: PeerId) -> HistoryForgotten:
+        return HistoryForgotten(
+            f"this cursor has passed fills of the key {short(key)}, which only later became this "
+            "member's. Read again without a cursor, and skip each fill whose trade_id and side you "
+            "have already"
+        )
 
     def pass_seal(self, number: int, seal_id: bytes) -> None:
         """Record that the cursor has passed trades that were final at this seal."""
@@ -158,7 +185,8 @@ def _decode(text: str) -> tuple[bytes, FeedCursor] | None:
                 [*symbols],
                 [*numbers],
                 [*hashes],
-            ]:
+                *rest,
+            ] if (prefixes := _prefixes_in(rest)) is not None:
                 has_integers = {*map(type, numbers + hashes)} <= {int}
                 has_types = has_integers and {*map(type, symbols)} <= {bytes}
                 is_in_range = len(network) == len(key) == _PREFIX_BYTES and after_ms <= MAX_START_MS
@@ -171,5 +199,16 @@ def _decode(text: str) -> tuple[bytes, FeedCursor] | None:
                         after_ms=after_ms,
                         numbers=dict(zip(names, cast(list[int], numbers), strict=True)),
                         hashes=dict(zip(names, cast(list[int], hashes), strict=True)),
+                        read_prefixes=prefixes,
                     )
+    return None
+
+
+def _prefixes_in(rest: Sequence[object]) -> tuple[bytes, ...] | None:
+    """Return the keys at the end of a cursor; None if that is malformed."""
+    match rest:
+        case []:
+            return ()
+        case [[*keys]] if all(type(key) is bytes and len(key) == _PREFIX_BYTES for key in keys):
+            return tuple(keys)
     return None

@@ -163,7 +163,7 @@ def _share(market: Market, order: LimitOrder, percent: int) -> int:
 
 def _covered(peer: PeerView, market: Market, side: Side, price: Decimal, lots: int) -> int:
     """Return how many of these lots a peer's funds cover."""
-    funds = peer.available(market.symbol)
+    funds = peer._held_funds(market.symbol, peer.peer_id)
     if funds is None:
         return lots
     quantity = Fraction(funds.cash) / Fraction(price) if side == "buy" else Fraction(funds.quantity)

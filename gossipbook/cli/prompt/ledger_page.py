@@ -1,5 +1,6 @@
 """The prompt's `ledger`: one page of a market's final trades."""
 
+from functools import partial
 from typing import Any
 
 import gossipbook as gb
@@ -10,6 +11,7 @@ from gossipbook.cli.common.settlement import (
     refs_of,
     trade_row,
 )
+from gossipbook.cli.prompt.state import once_certain
 from gossipbook.peer import inspection
 from gossipbook.services.json_fields import exact, extent_fields
 from gossipbook.util.plurals import plural
@@ -22,7 +24,8 @@ async def answer_ledger(
     peer: gb.Peer, symbol: str, author: gb.PeerId | None, **bounds: Any
 ) -> Answer:
     """Return a page of final trades. Raises the errors of ``Peer.ledger``."""
-    page = await peer.ledger(symbol, member=author, **bounds)
+    read = partial(peer.ledger, symbol, member=author, **bounds)
+    page = await once_certain(read, "the ledger is")
     names = Names(peer)
     rows, tones = [], list[Tone]()
     for trade in page:

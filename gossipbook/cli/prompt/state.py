@@ -10,7 +10,6 @@ from gossipbook.cli.prompt.notifications import News, Notice
 from gossipbook.cli.prompt.rounds import Selection
 from gossipbook.peer import inspection
 from gossipbook.peer.final import inspection as final_inspection
-from gossipbook.services.health import why_behind
 
 CERTAIN_WITHIN_S = 30
 
@@ -47,19 +46,6 @@ class SessionState:
         """Return whether reads are up to date. A sole witness that can seal needs no link."""
         return self.peer.caught_up or final_inspection.seals_without_links(self.peer)
 
-    def require_known(self, subject: str) -> None:
-        """Raise GossipbookError if ``subject`` would be empty only because the store is."""
-        if inspection.lacks_history(self.peer):
-            if self.peer.caught_up:  # only because it has started alone
-                raise gb.GossipbookError(
-                    f"{subject} unknown: this key has had another store, and no peer has returned "
-                    "its history yet; `join` one, and ask again"
-                )
-            raise gb.GossipbookError(
-                f"{subject} unknown: this peer has not received the history yet, and is "
-                f"{why_behind(self.peer)}; ask again after `wait caught-up`"
-            )
-
     def trade_count(self, symbol: str) -> int:
         """Return the number of trades under a listed symbol. No peer counts them by suffix."""
         return inspection.market_totals(self.peer, symbol).trades
@@ -68,7 +54,7 @@ class SessionState:
         self, market: str | None = None, last: int | None = None
     ) -> list[gb.OrderStatus]:
         """Return own open orders, oldest first; in all markets if ``market`` is None."""
-        orders = self.peer.orders(market, last=last)
+        orders = inspection.held_orders(self.peer, market, last=last)
         now = inspection.local_time(self.peer)  # a deferred replay also defers expiries
         alive = [order for order in orders if order.expires is None or order.expires > now]
         return sorted(alive, key=lambda order: (order.time, order.order_id[2:]))

@@ -128,8 +128,14 @@ class Backfill(FinalityComponent):
 
     def on_load(self, load: LoadBlock) -> None:
         """Load a ledger block for a reader, independently of the background traversal."""
-        reference = load.reference
-        self._load(reference, lambda data: self._outbox.put(BlockLoaded(reference.id, data)))
+
+        def answer(data: bytes | None) -> None:
+            self._outbox.put(BlockLoaded(load.reference.id, data, load.is_local))
+
+        if load.is_local:
+            self._local.read(load.reference.id, answer)
+        else:
+            self._load(load.reference, answer)
 
     def on_link_up(self) -> None:
         if self._pass.gaps:

@@ -3,7 +3,14 @@
 The feed must know all keys of its member before it passes a trade. A successor that starts with an
 empty store sees its predecessor's trades before the seal that connects the two keys. So the feed
 waits until this peer has been up to date, or has reached an entry of its own key.
+
+A member can still gain a key that has traded, by a later ``Replace``. So a cursor records the keys
+that it has been read for, and is refused if it has passed a trade of a further one.
 """
+
+from collections.abc import Sequence
+from copy import deepcopy
+from fractions import Fraction
 
 import trio
 
@@ -11,7 +18,9 @@ from gossipbook.errors import UsageError
 from gossipbook.identity import PeerId, short
 from gossipbook.ledger.feed import FeedReading, FillPage
 from gossipbook.ledger.feed_cursor import FeedCursor
+from gossipbook.peer.core.view import PeerView
 from gossipbook.peer.driver import Driver
+from gossipbook.peer.final import conditions
 from gossipbook.peer.final.conditions import final_replica, finality_of
 from gossipbook.peer.final.ledger_io import LedgerIo
 from gossipbook.peer.waiting import Cause, Change
@@ -21,7 +30,8 @@ from gossipbook.util.plain import plain
 class FillFeed:
     """The feed of one running peer. Its callers keep the cursors, so it has no state."""
 
-    def __init__(self, driver: Driver, ledger: LedgerIo) -> None:
+    def __init__(self, peer: PeerView, driver: Driver, ledger: LedgerIo) -> None:
+        self._peer = peer
         self._driver = driver
         self._ledger = ledger
         self._finality = finality_of(driver)
@@ -34,6 +44,12 @@ class FillFeed:
             raise UsageError(f"invalid limit={limit!r:.80}: give an integer, 1 or more")
         cursor = FeedCursor.parse(plain(given), self._replica.genesis)
         await trio.lowlevel.checkpoint()
+        as_of_us = self._driver.begin_call()
+
+        def knows_end() -> bool:
+            symbols = (market.symbol for market in self._replica.genesis.markets)
+            return conditions.knows_end(self._driver, symbols, as_of_us)
+
         await self._driver.waits.until(lambda: self._can_judge(cursor), on=Change.FINALITY)
         if not cursor.is_for(self._own_keys):
             raise UsageError(
@@ -41,12 +57,21 @@ class FillFeed:
                 f"key is {short(self._own_id)}; keep one cursor for each member"
             )
         while True:
+            while gained := cursor.unread_keys(keys := self._own_keys):
+                await self._driver.waits.until(knows_end)
+                await self._require_no_skipped_fill(cursor, gained)
+                cursor.read_for(keys)
             counts, roster_version = self._counts(), self._replica.roster.change_count
-            reading = await self._read(cursor, counts, limit)
-            if reading.fills or not (wait or reading.awaited_key):
+            knew_end = knows_end()
+            cursor.read_for(keys)
+            reading = await self._read(cursor, counts, limit, keys)
+            if reading.fills or (knew_end and not (wait or reading.awaited_key)):
                 text = cursor.text(self._replica.genesis, self._own_id)
                 return FillPage(reading.fills, cursor=text)
-            await self._until_changed(counts, roster_version, reading.awaited_key)
+            if wait or reading.awaited_key:
+                await self._until_changed(counts, roster_version, reading.awaited_key)
+            else:
+                await self._driver.waits.until(knows_end)
 
     @property
     def _own_keys(self) -> tuple[PeerId, ...]:
@@ -62,23 +87,36 @@ class FillFeed:
     def _counts(self) -> dict[str, int]:
         return final_replica(self._driver).final_trade_counts()
 
-    async def _read(self, cursor: FeedCursor, counts: dict[str, int], limit: int) -> FeedReading:
+    async def _read(
+        self, cursor: FeedCursor, counts: dict[str, int], limit: int, keys: Sequence[PeerId]
+    ) -> FeedReading:
         replica, before = self._replica, dict(cursor.numbers)
         seal_number, seal_id = replica.sealed.number, replica.sealed.id  # as of ``counts``
         reading = FeedReading(
             cursor,
             counts,
             lambda symbol: final_replica(self._driver).queries.ledger(symbol),
-            keys=self._own_keys,
+            keys=keys,
             unresolved=replica.unstated_keys(),
             unconfirmed=self._check_seal_of(cursor, counts),
             limit=limit,
         )
         for reference in reading.blocks():
-            reading.supply(await self._ledger.load(reference))
+            reading.supply(await self._ledger.load(reference, is_local=reading.is_comparing))
         if cursor.numbers != before:
             cursor.pass_seal(seal_number, seal_id)
         return reading
+
+    async def _require_no_skipped_fill(self, cursor: FeedCursor, keys: Sequence[PeerId]) -> None:
+        """Raise HistoryForgotten unless all fills of these keys lie beyond the cursor. Their totals
+        show that without the earlier blocks, which may have been dropped.
+        """
+        counts = self._counts()
+        totals = [self._peer._position_over(symbol, keys, final=True) for symbol in counts]
+        if volume := sum(Fraction(total.bought) + Fraction(total.sold) for total in totals):
+            later = await self._read(deepcopy(cursor), counts, sum(counts.values()), keys)
+            if volume != sum(Fraction(fill.quantity) for fill in later.fills):
+                raise cursor.gained_key_error(keys[0])
 
     def _check_seal_of(self, cursor: FeedCursor, counts: dict[str, int]) -> list[str]:
         """Raise HistoryForgotten if the network has lost the cursor's seal. If this peer cannot

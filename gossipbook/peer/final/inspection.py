@@ -116,6 +116,11 @@ def is_up_to_date(peer: Peer) -> bool:
     return peer.caught_up if final is None else final.billing.is_up_to_date(called_us)
 
 
+def knows_end(peer: Peer, symbol: str) -> bool:
+    """Return whether ``ledger`` would return an empty page without a wait."""
+    return conditions.knows_end(peer._driver, [symbol], peer._driver.begin_call())
+
+
 def lacks_quorum(peer: PeerView) -> bool:
     finality = peer.running.finality
     return finality is not None and finality.consensus.witness_monitor.lacks_quorum

@@ -42,7 +42,7 @@ class LedgerIo:
         """Descriptions of the ledger corruption found since the peer started."""
         self._store = store
         self._give = give
-        self._loads: dict[bytes, _Load] = {}
+        self._loads: dict[tuple[bytes, bool], _Load] = {}
         self._is_closed = False
         self._corrupt: set[bytes] = set()
         self._repair_count = 0
@@ -50,15 +50,14 @@ class LedgerIo:
         self._failures: set[_Operation] = set()  # those whose latest attempt has failed
         self._report_repairs()
 
-    async def load(self, reference: Reference) -> bytes | None:
+    async def load(self, reference: Reference, *, is_local: bool = False) -> bytes | None:
         """Return a verified ledger block, or None if neither the store nor a linked peer has it.
-
-        Raises PeerClosed.
+        With ``is_local``, no peer is asked. Raises PeerClosed.
         """
-        load = self._loads.get(reference.id)
+        load = self._loads.get((reference.id, is_local))
         if load is None and not self._is_closed:
-            load = self._loads[reference.id] = _Load()
-            self._give(interface.LoadBlock(reference))
+            load = self._loads[reference.id, is_local] = _Load()
+            self._give(interface.LoadBlock(reference, is_local))
         if load is not None:
             await load.done.wait()
             if load.answer is not None:
@@ -66,7 +65,7 @@ class LedgerIo:
         raise PeerClosed("this peer is closed; read its ledger inside its `async with` block")
 
     def on_loaded(self, loaded: interface.BlockLoaded) -> None:
-        load = self._loads.pop(loaded.id)
+        load = self._loads.pop((loaded.id, loaded.is_local))
         load.answer = loaded
         load.done.set()
 

@@ -121,6 +121,44 @@ async def test_new_key_gets_the_fills_of_its_predecessor(is_pruned, has_cursor):
             assert refs(await heir.final_fills(cursor)) == (["b"] if has_cursor else ["a", "b"])
 
 
+@pytest.mark.parametrize("reader", ["heir", "predecessor"])
+async def test_cursor_that_has_passed_a_fill_of_a_gained_key_is_refused(reader):
+    network = gb.MemoryNetwork()
+    async with open_host(network) as host, open_member(network, 3) as heir:
+        async with open_member(network) as ann:
+            trader, first_reader = (ann, heir) if reader == "heir" else (heir, ann)
+            await trade(host, trader, "ITEM/nail", "early")
+            await gb.wait_until_equal([host, ann, heir])
+            page = await first_reader.final_fills()
+        await host.approve(gb.Replace(ANN, HEIR), wait=True)
+        await trade(host, heir, "ONE", "late")
+        with pytest.raises(gb.HistoryForgotten, match="only later became this member's"):
+            await heir.final_fills(page.cursor)
+        assert page == [] and sorted(refs(await heir.final_fills())) == ["early", "late"]
+
+
+@pytest.mark.long
+async def test_dropped_trades_before_the_cursor_delay_no_page_and_stop_no_new_key():
+    network, options = gb.MemoryNetwork(), {"keep_trades": timedelta(minutes=1)}
+    async with open_host(network, **options) as host:
+        async with open_member(network, **options) as ann:
+            await trade(host, ann, "TWO", *"x" * 70)
+            await prune(host)
+            cursors = [(await peer.final_fills()).cursor for peer in (host, ann)]
+            await trio.sleep(70)
+            await trade(host, host, "ONE", *"y" * 70)
+            cursors[0] = (await host.final_fills(cursors[0])).cursor
+            await prune(host)
+        await host.approve(gb.Replace(ANN, HEIR), wait=True)
+        async with open_member(network, 3, **options) as heir:
+            await trade(host, heir, "ONE", "new")
+            assert refs(await heir.final_fills(cursors[1])) == ["new"]
+        with pytest.raises(gb.HistoryUnavailable):
+            await host.ledger("TWO")
+        with trio.fail_after(1):
+            assert [fill.other_ref for fill in await host.final_fills(cursors[0])] == ["new"]
+
+
 async def test_feed_waits_at_the_trade_of_a_key_whose_successor_is_unknown(monkeypatch):
     network = gb.MemoryNetwork()
     async with open_host(network) as host, open_member(network) as ann:

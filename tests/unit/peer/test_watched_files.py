@@ -25,7 +25,7 @@ import gossipbook as gb
 from gossipbook.cli.prompt.session import Session
 from gossipbook.finality.signing.first_state import FirstState
 from gossipbook.key_usage import record_networks
-from gossipbook.peer import inspection
+from gossipbook.peer.core.certainty import lacks_history
 from gossipbook.peer.final.watermark import Watermark
 from gossipbook.replica.recovery_mark import WATERMARK_KEY
 from gossipbook.replica.stored import Write
@@ -489,9 +489,9 @@ async def test_lost_store_that_starts_alone_does_not_know_its_position(argument)
             delete("ann.db*")
         async with start() as ann:
             await ann.submit(ORDER)
-            assert inspection.lacks_history(ann) == is_lost
+            assert lacks_history(ann.running) == is_lost
     async with start() as ann:
-        assert inspection.lacks_history(ann)
+        assert lacks_history(ann.running)
 
 
 @virtual_time

@@ -132,8 +132,6 @@ async def funds(session: SessionState, who: str | None, market: str | None) -> A
     "all", write `funds All`.
     """
     peer, current = session.peer, session.selection.current
-    if any(listed.funds for listed in peer.genesis.markets):
-        session.require_known("the funds are")
     is_name = who != "all" and "all" in map(str.lower, peer.all_names.values())
     if who is not None and who.lower() == "all" and not is_name:
         named = {key for listed in peer.genesis.markets for key in listed.funds or () if key}
@@ -185,6 +183,7 @@ async def orders(
     survives a restart. Two orders with one number, as after a lost store, get suffixes: #3-9f3a.
     Orders that closed long ago are pruned.
     """
+    inspection.require_history(session.peer, "orders are")
     names = session.names
     heads: tuple[str, ...] = ("id", "market", "side", ">price", ">remaining", ">filled")
     if_empty = "no open orders (`orders all` shows closed ones)"
@@ -201,8 +200,6 @@ async def orders(
         heads += ("state",)
         if_empty = "no orders are known"
         total = len(own)
-    if not shown:
-        session.require_known("your orders are")
     rows = []
     for order in shown:
         price = "market" if order.price is None else order.price
@@ -307,7 +304,6 @@ async def position(
     member's keys. Tentative trades count, unless you write `position final`. `member bob` shows
     bob's.
     """
-    session.require_known("the position is")
     return answer_position(
         session.peer, market, author, final=which == "final", current=session.selection.current
     )
@@ -326,7 +322,6 @@ async def fills(session: SessionState, count: int, market: str | None, **filters
     fills 100 in BTC-USD after 2026-01-31
     """
     peer, symbol = session.peer, market or session.market
-    session.require_known("the fills are")
     if peer.genesis.witnesses:
         return await answer_fills(peer, symbol, limit=count, **filters)
     if any(value is not None for value in filters.values()):

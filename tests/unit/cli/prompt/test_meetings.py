@@ -121,8 +121,7 @@ async def test_lost_store_has_unknown_orders_and_position_until_a_peer_is_reache
             reads = "position", "position member bob", "orders", "orders all", "fills", "order 1"
             if alone:  # a new order does not make the earlier ones known
                 await alice.do("buy 1 7 in JAM")
-                assert len((await alice.do("orders")).fields["orders"]) == 1
-                reads = "position", "position member bob", "orders in TEA", "fills"
+                reads = "position", "position member bob", "orders", "orders in TEA", "fills"
             for read in reads:
                 with pytest.raises(gb.GossipbookError, match=r"unknown: .* no peer is linked"):
                     await alice.do(read)
@@ -136,6 +135,8 @@ async def test_funds_of_an_empty_store_are_unknown():
     market = gb.Market("TEA", funds=gb.Funds(quantity=5, cash=100))
     genesis = gb.Genesis("shop", [market], members=MEMBERS, witnesses=[BOB.peer_id])
     transport = gb.MemoryNetwork().transport("alice")
+    async with desk(ALICE, genesis, transport=transport, bootstrap=["bob"]) as alice:
+        await alice.do("funds")  # a new key has what it was allotted
     async with desk(ALICE, genesis, transport=transport, bootstrap=["bob"]) as alice:
         with pytest.raises(gb.GossipbookError, match="the funds are unknown"):
             await alice.do("funds")

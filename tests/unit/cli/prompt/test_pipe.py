@@ -146,11 +146,13 @@ async def test_read_waits_for_a_download_that_outlasts_the_wait_for_a_link(
 async def test_reads_without_a_link_fail_after_one_wait_unless_they_may_be_stale(
     capsys: pytest.CaptureFixture[str], stale_reads: bool
 ) -> None:
+    network = gb.MemoryNetwork()
+    await piped_at_guest(network, [])  # so that the next start has lost its store
     started_s, lines = (
         trio.current_time(),
         ["status", *sorted(READS - {"order", "ledger", "final-fills", "bill", "funds"})],
     )
-    pipe = await piped_at_guest(gb.MemoryNetwork(), lines, stale_reads=stale_reads)
+    pipe = await piped_at_guest(network, lines, stale_reads=stale_reads)
     assert trio.current_time() - started_s == pytest.approx(0 if stale_reads else 10, abs=0.5)
     errors = [line for line in capsys.readouterr().err.splitlines() if line.startswith("line")]
     unknown = ["fills", "orders", "position"]  # of an empty store

@@ -108,7 +108,7 @@ async def test_orders_recovered_from_peers_keep_their_numbers() -> None:
             await alice.do("buy 2 51")
             await bob.do("wait entries 2")
         async with desk(ALICE, transport=network.transport("alice"), bootstrap=["bob"]) as again:
-            with pytest.raises(gb.GossipbookError, match="your orders are unknown"):
+            with pytest.raises(gb.GossipbookError, match="the orders are unknown"):
                 await again.do("cancel 2")
             await again.do("wait entries 2")
             assert await again.output("cancel 2") == ["#2 buy 2.0 at 51.0 in BTC-USD: cancelled"]

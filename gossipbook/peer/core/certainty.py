@@ -1,0 +1,52 @@
+"""Certainty: which reads a peer can answer before it has heard from others.
+
+An intact store is at worst out of date, so its books, positions and trades are read at once. But
+two answers would look complete, and be wrong::
+
+    the answer                              is given once
+    a member's orders, fills or funds,      other peers have filled the store (``require_history``)
+    from a lost store
+    "there are no more final trades"        the peer has the latest seal (``knows_end`` in
+                                            ``peer/final/conditions.py``)
+
+A read that cannot wait raises PositionUnknown, and one that can waits.
+"""
+
+from gossipbook.errors import PositionUnknown
+from gossipbook.gossip.signing.start import KeyUse, StoreState
+from gossipbook.identity import PeerId
+from gossipbook.peer.core.machine import GossipProtocol
+
+AWAITS_HISTORY = (
+    "the {subject} unknown: this peer's store is lost or empty, and other peers have yet to fill "
+    "it{cause}; `wait caught-up` (Peer.wait_until_caught_up) waits for them"
+)
+
+HAS_NOT_ASKED = (
+    "the {subject} unknown: this key has had another store, and no peer has returned its history "
+    "yet; `join` one (Peer.join), and ask again"
+)
+
+
+def lacks_history(running: GossipProtocol, author: PeerId | None = None) -> bool:
+    """Return whether the store may lack all that a member, by default this peer's, has done."""
+    findings, replica, own_id = running.findings, running.replica, running.own_id
+    if running.freshness.has_been_current:
+        # A peer that starts alone and knows of nobody to ask counts as current at once.
+        is_unasked = bool(findings.start.alone) and findings.signs_at_once and not running.links
+        if not (is_unasked and findings.has_lost_history):
+            return False
+        return replica.entry_count == replica.key_logs.entry_count(own_id)
+    if findings.has_lost_history or (findings.is_store_lost and not findings.may_be_intact):
+        return True
+    may_be_successor = not replica.genesis.is_member(own_id)
+    may_have_traded = may_be_successor or findings.start.key_use is KeyUse.UNKNOWN
+    return findings.store is StoreState.NEW and (may_have_traded or author not in (None, own_id))
+
+
+def require_history(running: GossipProtocol, subject: str, author: PeerId | None = None) -> None:
+    """Raise PositionUnknown if the store ``lacks_history``. ``subject`` is like "orders are"."""
+    if lacks_history(running, author):
+        text = HAS_NOT_ASKED if running.freshness.has_been_current else AWAITS_HISTORY
+        cause = "" if running.links else ", but no peer is linked"
+        raise PositionUnknown(text.format(subject=subject, cause=cause))
