@@ -137,6 +137,14 @@ def test_page_says_that_the_host_is_away_where_that_is_no_stall():
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+def test_page_tells_a_lone_guest_that_the_host_is_away():
+    alone = {"links": [], "finality": {"present": 0, "witnesses": 1}}
+    for text, _ in page_standings([alone, alone | {"stall": {"message": "0 witnesses"}}]):
+        assert text.startswith("Cut off: the host is away, and orders count when it returns.")
+        assert "witness" not in text
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
 def test_page_keeps_a_name_with_dots_and_leaves_out_every_remedy():
     name, peers, expected = "Dr. J. Waite Jr.", [], []
     for cause in get_args(StallCause):
@@ -147,8 +155,7 @@ def test_page_keeps_a_name_with_dots_and_leaves_out_every_remedy():
             peers.append({"caught_up": True, "finality": {}, "stall": fields})
             diagnosis = f"{stall.cause_in_words}; {name} {witness.problem_in_words}"
             if problem == "away" and cause in ("offline", "no links"):
-                lead = "" if cause == "offline" else f"{stall.cause_in_words}; "
-                diagnosis = f"{lead}the host {name} {witness.problem_in_words}"
+                diagnosis = f"the host {name} {witness.problem_in_words}"
             expected.append([f"Not final: {diagnosis}. New trades may be rolled back.", True])
     assert page_standings(peers) == expected
 

@@ -3,6 +3,7 @@
 
 import { $, clock, fill, make, write } from "./elements.js";
 import { writeName } from "./names.js";
+import { diagnosis } from "./standing.js";
 
 const NEWS = 20;
 // Events that report a state, which a later event ends.
@@ -24,6 +25,7 @@ export function drawPeers({ peer: latest, lost: isStale }) {
 
 export function addEvent({ event, text }) {
   const news = $("#peers ol");
+  if (event === "FinalityStalled") text = `no trade becomes final: ${diagnosis(text)}`;
   news.prepend(make("li", { isPassing: PASSING.includes(event) }, make("time", {}, clock(Date.now())), ` ${text}`));
   while (news.children.length > NEWS) news.lastChild.remove();
 }

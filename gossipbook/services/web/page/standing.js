@@ -13,7 +13,10 @@ const REMEDY =
 export function describeStanding(peer) {
   const { finality, stall } = peer;
   if (!finality) return describeWithoutWitnesses(peer);
-  const stalled = stall ? `Not final: ${diagnosis(stall)}. ` : "";
+  // Without a link, a guest cannot tell whether the host has left or its own connection is down.
+  if (finality.witnesses === 1 && !finality.present && !peer.links.length)
+    return [`Cut off: ${HOST_AWAY}. If it runs, check your connection. ${TENTATIVE}`, true];
+  const stalled = stall ? `Not final: ${diagnosis(stall.message)}. ` : "";
   const isCutOff = !peer.caught_up && !peer.links.length;
   if (isCutOff) return [`Cut off: no other peer is reachable. ${stalled}${TENTATIVE}`, true];
   if (!peer.caught_up)
@@ -46,7 +49,7 @@ function listed(peers) {
   return new Intl.ListFormat("en-GB").format(peers.map(nameOf).sort());
 }
 
-// Return the cause and the missing witnesses. The message's later sentences are for an operator.
-function diagnosis(stall) {
-  return stall.message.split(REMEDY)[0].replace("no trade becomes final: ", "");
+// Return a stall's cause and the missing witnesses. The rest of its message is for an operator.
+export function diagnosis(message) {
+  return message.split(REMEDY)[0].replace(/^no trade becomes final: (.*?; (?=the host ))?/, "");
 }

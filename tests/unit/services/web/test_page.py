@@ -85,7 +85,7 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         expect(bob.locator("#answer")).to_have_text(re.compile("filled · average price 100.0$"))
 
         portal.call(network.partition, [BOB])  # he buys what Alice cancels
-        expect(bob.locator("#notice")).to_contain_text("Cut off")
+        expect(bob.locator("#notice")).to_contain_text("Cut off: the host is away, and orders")
         place(bob, "buy", "2", "100")
         expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("2")
         alice.keyboard.press("Escape")
