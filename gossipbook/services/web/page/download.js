@@ -21,6 +21,7 @@ const TOO_MANY =
 const NOT_LISTED = "The file lacks older fills, such as those from before the network's continuation.";
 const STALLED = "Finality is stalled, so download again once it has resumed.";
 const BEHIND = "The peer has not caught up, so the file may lack the newest fills.";
+const CUT_SHORT = "The peer could not read its ledger to the end, so the file may lack later fills.";
 const CUT_OFF = "The peer is cut off or catching up, so other peers may have other fills.";
 const CONDITIONS = {
   [STALLED]: (peer) => peer.finality.stalled,
@@ -34,11 +35,12 @@ export function holds(warning, peer) {
 }
 
 // Return sentences about what the file lacks. Throws if a page cannot be read for any other reason
-// than that its trades are gone: a partial file could be mistaken for a complete one.
+// than that the peer lacks its trades: a partial file could be mistaken for a complete one.
 export async function downloadFills({ market }, { peer_id: member }) {
   const warnings = await finalityWarnings(market);
-  const { fills, since, unresolved } = await readFills(market, member);
+  const { fills, since, unresolved, isCutShort } = await readFills(market, member);
   save(since ? `fills-${market}-from-${since}` : `fills-${market}`, fills, "number");
+  if (isCutShort) warnings.push(CUT_SHORT);
   if (unresolved) warnings.push(UNRESOLVED);
   const gone = `The file begins at trade ${since}: older trades are gone, with any fills in them.`;
   return since ? [gone, ...warnings] : warnings;
@@ -72,11 +74,13 @@ async function readFills(market, member) {
   let fills = [];
   let since = 0;
   let cursor = 0;
+  let page;
   for (;;) {
-    let page;
     try {
       page = await get("fills", { market, member, since: cursor }, LEDGER_TIMEOUT_MS);
     } catch (error) {
+      if (error.code === "HistoryUnavailable" && fills.length)
+        return { fills, since, unresolved: page.unresolved, isCutShort: true };
       if (!(error.status === 410 && error.since > cursor)) throw error;
       fills = [];
       since = cursor = error.since;

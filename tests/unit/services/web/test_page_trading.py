@@ -493,6 +493,18 @@ def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser
 
 
 @pytest.mark.release
+def test_csv_export_keeps_the_fills_of_a_peer_that_cannot_know_the_end(
+    shop: Shop, browser: Browser
+) -> None:
+    refusal = {"error": "HistoryUnavailable", "message": ""}
+    trade_at_50(shop)
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.route("**/api/fills?*since=1", lambda route: route.fulfill(status=503, json=refusal))
+        assert len(download_fills(page)[1]) == 1
+        expect(page.locator("#fills .error")).to_contain_text("may lack later fills")
+
+
+@pytest.mark.release
 def test_rollback_in_another_market_is_shown(shop: Shop, page: Page) -> None:
     shop.roll_back_a_purchase(page)
     with page.expect_websocket(lambda socket: "market=JAM" in socket.url) as stream:
