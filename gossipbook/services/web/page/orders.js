@@ -2,7 +2,8 @@
 // and its family.
 
 import { startAmendment } from "./amendment.js";
-import { $, byTime, fill, make, makeRef, write, writeRef } from "./elements.js";
+import { isConfirmed } from "./confirmation.js";
+import { $, byTime, fill, make, makeRef, write, writeLink } from "./elements.js";
 import { findMarket, listedOf, listedSymbol } from "./families.js";
 import { isOpen } from "./market_view.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./order_text.js";
@@ -39,10 +40,13 @@ export function drawOrders({ peer, market, whole, mayTrade }) {
   write($("#cancel-all"), `Cancel all in ${market?.market}`);
 }
 
-export function cancelNewest() {
+// It asks first, since the key may be part of a word that has missed its field.
+export async function cancelNewest() {
   const open = state.view?.newestOrders().filter(isOpen) ?? [];
   const newest = open.find(({ id }) => !cancelling.has(id));
-  if (newest && state.mayTrade) cancel(newest.id);
+  if (!newest || !state.mayTrade) return;
+  const order = `${numberOf(newest)} ${whatOf(newest)} in ${newest.market}`;
+  if (await isConfirmed("Cancel your newest order?", [order], "Cancel order")) cancel(newest.id);
 }
 
 function currentOrders() {

@@ -90,6 +90,7 @@ def test_two_browser_pages_can_trade_despite_link_failures(browser: Browser) -> 
         expect(bob.get_by_title("You bought, may be rolled back")).to_contain_text("2")
         alice.keyboard.press("Escape")
         alice.keyboard.press("x")
+        alice.get_by_role("button", name="Cancel order").click()
         expect(alice.locator("#orders .state")).to_contain_text("the rest cancelled")
 
         portal.call(network.heal)

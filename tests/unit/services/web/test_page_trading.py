@@ -571,6 +571,7 @@ def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, 
         with page.expect_response(lambda response: response.request.method == "DELETE") as retry:
             page.keyboard.press("Escape")
             page.keyboard.press("x")
+            page.get_by_role("button", name="Cancel order").click()
         assert retry.value.json()["refused"] is None
     assert losses == {"POST": 0, "PATCH": 0, "DELETE": 0}
 
