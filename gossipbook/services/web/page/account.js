@@ -52,6 +52,13 @@ export class Account {
     this.fills = new Resource(() => this.#loadFills(), redraw);
   }
 
+  // Whether the peer has yet to learn what its key has done, so that "none" is no fact.
+  get mayBeIncomplete() {
+    const { peer } = this.#state;
+    if (!peer || peer.awaits_history || (!peer.caught_up && peer.links.length > 0)) return true;
+    return [this.position, this.orders, this.fills].some(({ error }) => error?.isUnknown);
+  }
+
   refresh() {
     this.position.refresh();
     this.fills.refresh();

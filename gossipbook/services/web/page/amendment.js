@@ -4,7 +4,7 @@ import { isConfirmed } from "./confirmation.js";
 import { compare, grouped, multiply, subtract } from "./decimals.js";
 import { $, write } from "./elements.js";
 import { fillIn, groupingWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
-import { orderWarnings } from "./order_check.js";
+import { describeShortfall, orderWarnings } from "./order_check.js";
 import { numberOf, REASONS, whatOf } from "./order_text.js";
 import { amendOrder, failureText } from "./writes.js";
 
@@ -17,7 +17,7 @@ let isSending = false;
 let failure = null;
 
 // `amended` is called with the order after a successful change.
-export function setUpAmendment(amended) {
+export function setUpAmendment(state, amended) {
   form.oninput = () => {
     if (!failure?.doubt) failure = null;
     drawAmendment();
@@ -29,19 +29,21 @@ export function setUpAmendment(amended) {
   form.onsubmit = async (event) => {
     event.preventDefault();
     if (isSending) return;
-    isSending = $("#keep").disabled = true;
+    isSending = true;
+    failure = null;
+    drawAmendment();
     try {
-      const order = await send(editing);
+      const order = await send(editing, state);
       if (order) {
         dialog.close();
         amended(order);
       }
     } catch (error) {
       failure = error;
-      drawAmendment();
       if (!dialog.open) dialog.showModal();
     }
-    isSending = $("#keep").disabled = false;
+    isSending = false;
+    drawAmendment();
   };
 }
 
@@ -58,27 +60,30 @@ export function startAmendment(order, market) {
 }
 
 export function drawAmendment() {
+  $("#amend").ariaDisabled = $("#keep").disabled = isSending;
+  write($("#amend"), isSending ? "Sending …" : "Amend");
   write($("#amendment .error"), failure ? failureText(failure) : "");
   const [quantity, price] = [quantityField, priceField].map(numberIn);
   write($("#amended-value"), quantity && price ? grouped(multiply(quantity, price)) : "–");
 }
 
 // Return the amended order, or null if the user did not confirm.
-async function send({ order, market }) {
+async function send({ order, market }, state) {
   const quantity = readNumber(quantityField, "quantity", market.lot_size);
   const price = readNumber(priceField, "price", market.tick_size);
   const change = changeOf(order, quantity, price);
   if (!Object.keys(change).length) throw new Error("Change the quantity or the price.");
 
-  const wanted = { side: order.side, quantity, price };
+  const wanted = { market: order.market, side: order.side, quantity, price };
   const warnings = groupingWarnings(quantityField, priceField);
-  warnings.push(...(await orderWarnings(wanted, market, change)));
+  warnings.push(...(await orderWarnings(wanted, market, state, change)));
   const question = `Amend ${numberOf(order)} to ${whatOf(wanted)} in ${order.market}?`;
   if (!(await isConfirmed(question, warnings))) return null;
 
   const amended = await amendOrder(order.id, change);
   if (!amended.refused) return amended;
-  throw new Error(`Not amended: ${REASONS[amended.refused] ?? amended.refused}.`);
+  const shortfall = await describeShortfall(amended.refused, wanted, order);
+  throw new Error(`Not amended: ${REASONS[amended.refused] ?? amended.refused}. ${shortfall}`);
 }
 
 // Only what the user changed is sent, and a decrease is relative. Otherwise a fill that occurs

@@ -3,6 +3,7 @@
 import { recall, remember } from "./memory.js";
 
 const TIMEOUT_MS = 10_000;
+export const UNKNOWN = "This peer cannot know your orders and trades until others have sent them.";
 export const MAX_TRADES = 1000; // in one response
 
 let openedStreams = 0;
@@ -27,6 +28,8 @@ export class RequestError extends Error {
     this.status = status;
     this.code = error;
     this.since = since;
+    this.isUnknown = error === "PositionUnknown";
+    if (this.isUnknown) this.message = UNKNOWN; // the peer's own text is for programmers
   }
 
   // Whether the cause has gone: the page has a token again, or has reconnected to the peer.

@@ -3,6 +3,7 @@
 import { grouped, subtract } from "./decimals.js";
 import { $, fill, make, write } from "./elements.js";
 import { isOpen } from "./market_view.js";
+import { whyClosed } from "./terms.js";
 
 // Always this many rows, so that the form below never moves, and begins on the first screen.
 const LEVELS_ON_PHONE = 3;
@@ -17,7 +18,7 @@ export function setUpBook(choose) {
     };
 }
 
-export function drawBook({ view }) {
+export function drawBook({ market, view }) {
   const count = levelsThatFit();
   const best = { asks: view?.best("asks", count) ?? [], bids: view?.best("bids", count) ?? [] };
   const own = new Set(
@@ -35,7 +36,7 @@ export function drawBook({ view }) {
     if (side === "asks") rows.reverse();
     fill($(`#${side}`), rows, { key: (_, index) => index, create: createLevel, show: showLevel });
   }
-  write($("#spread td"), view ? spread(best) : "");
+  write($("#spread td"), view ? spread(best, market) : "");
 }
 
 function levelsThatFit() {
@@ -58,8 +59,8 @@ function showLevel(row, { price = "", quantity = "", share = 0, isOwn = false })
   write(row.children[1], grouped(quantity));
 }
 
-function spread({ asks: [ask], bids: [bid] }) {
-  if (!ask && !bid) return "No orders yet";
+function spread({ asks: [ask], bids: [bid] }, market) {
+  if (!ask && !bid) return whyClosed(market) ?? "The book is empty";
   if (!ask) return "No asks";
   if (!bid) return "No bids";
   return `Spread ${grouped(subtract(ask[0], bid[0]))}`;

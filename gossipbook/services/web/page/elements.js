@@ -13,15 +13,17 @@ export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-// Show an order's reference, which a stranger may have chosen. It is a block of its own, so that its
+// Make `link` lead to a market; without a symbol, hide it.
+export function writeLink(link, symbol, text = symbol) {
+  link.hidden = !symbol;
+  if (symbol) link.href = `#${new URLSearchParams({ market: symbol })}`;
+  write(link, symbol ? text : "");
+}
+
+// An order's reference, which a stranger may have chosen. It is a block of its own, so that its
 // direction marks and its length cannot affect the text around it.
 export function makeRef() {
   return make("bdi", { className: "ref" });
-}
-
-export function writeRef(element, ref) {
-  write(element, ref ?? "");
-  element.title = ref ? `Reference: ${ref}` : "";
 }
 
 // Reconcile the children of `parent` with the items. Elements are reused by key, which preserves

@@ -40,6 +40,15 @@ export function hasPosition(market, { finality }) {
   return !market.parent || !finality || market.has_funds;
 }
 
+// Return the symbols of the `count` slots that have closed last, oldest first.
+export function closedSlots({ market, every_s, next_slot, opens }, count) {
+  if (!next_slot) return [];
+  const next = suffixOf(next_slot);
+  return Array.from({ length: count }, (_, index) => closeOf(next) - (count - index) * every_s * 1000)
+    .filter((closes) => closes > (Date.parse(opens) || 0))
+    .map((closes) => market.slice(0, -1) + new Date(closes).toISOString().slice(0, next.length));
+}
+
 // Return a slot with its own hours and state, or undefined unless the suffix names one. The state
 // follows from the family's `next_slot`, since the browser's clock may be wrong.
 function withHours(slot, suffix) {
@@ -57,6 +66,6 @@ function withHours(slot, suffix) {
   return { ...slot, ...hours, state: later < 0 ? "closed" : later < ahead ? state : "pre-open" };
 }
 
-function closeOf(suffix) {
+export function closeOf(suffix) {
   return Date.parse(`${suffix}Z`);
 }

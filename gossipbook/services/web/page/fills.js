@@ -5,10 +5,9 @@
 import { SHOWN_FILLS } from "./account.js";
 import { downloadFills, downloadTentative, holds } from "./download.js";
 import { grouped } from "./decimals.js";
-import { $, byTime, fill, make, makeRef, moment, write, writeRef } from "./elements.js";
+import { $, byTime, fill, make, makeRef, moment, write, writeLink } from "./elements.js";
 import { listedOf } from "./families.js";
 import { writeName } from "./names.js";
-import { mayLackOwnOrders } from "./standing.js";
 import { fillsOf } from "./tentative_fills.js";
 
 let download = { isRunning: false, market: null, warnings: [], error: null };
@@ -51,7 +50,8 @@ export function ownFills({ peer, whole, account }) {
 
 export function drawFills({ peer, market, whole, fills, account, mayTrade }) {
   const shown = fills.slice(0, SHOWN_FILLS);
-  const missing = missingFills(account.fills, whole);
+  const isAwaited = account.fills.error?.status === 503; // the request is being repeated
+  const missing = isAwaited && !shown.length ? "" : missingFills(account.fills, whole);
   const isTentative = !!peer && !peer.finality;
   const { value } = account.fills;
   const lacksOlder = value?.market === whole?.market && value?.isComplete === false;
@@ -61,7 +61,7 @@ export function drawFills({ peer, market, whole, fills, account, mayTrade }) {
   write($("#fills h2"), mayTrade ? "Your fills" : "Fills of this peer");
   $("#fills table").hidden = !shown.length;
   $("#fills .empty").hidden = !whole || shown.length > 0 || !!missing || lacksOlder;
-  const isKnown = !!peer && !mayLackOwnOrders(peer);
+  const isKnown = !isAwaited && !account.mayBeIncomplete;
   write($("#fills .empty"), isKnown ? `None in this ${kind}` : "Not known yet");
   $("#fills .legend").hidden = !isTentative;
   $("#fills .hint").hidden = !(lacksOlder || (isTentative && fills.length > shown.length));
@@ -79,6 +79,7 @@ function downloadProblem() {
 
 // Return a sentence about the fills that could not be read, or "".
 function missingFills({ value, error }, whole) {
+  if (error?.status === 503) return "Older fills are not known yet.";
   if (error) return `Older fills are missing: ${error.message}`;
   if (!value?.missing_before || value.market !== whole?.market) return "";
   return `Older fills may be missing: trades before number ${value.missing_before} are gone.`;
@@ -90,20 +91,20 @@ function keyOf({ trade_id, side }) {
 
 function createRow() {
   const mark = [make("i", { className: "mark" }), make("span", { className: "unseen" })];
-  const what = make("td", {}, make("span", { className: "market" }), make("span"), makeRef());
-  const who = make("td", {}, make("span"), makeRef());
-  return make("tr", {}, what, who, make("td"), make("td", {}, ...mark));
+  const cells = [make("td"), make("td", {}, make("span")), make("td"), make("td", {}, ...mark)];
+  const below = [make("a", { className: "market" }), makeRef(), makeRef()];
+  return make("tr", {}, ...cells, ...below.map((line) => make("td", { className: "below" }, line)));
 }
 
 function showRow(row, own, peer, { market }) {
   const { side, quantity, price, counterparty, counterparty_name, time, final } = own;
-  const [first, who, when, state] = row.children;
-  const [symbol, what, ref] = first.children;
+  const [what, who, when, state] = row.children;
+  const [symbol, ref, otherRef] = row.querySelectorAll(".below > *");
   row.className = final ? "final" : "";
-  first.className = side;
-  write(symbol, own.market === market ? "" : `${own.market} `);
-  writeRef(ref, own.ref);
-  writeRef(who.lastChild, own.other_ref);
+  what.className = side;
+  writeLink(symbol, own.market !== market && own.market);
+  write(ref, own.ref ?? "");
+  write(otherRef, own.other_ref ?? "");
   write(what, `${side === "buy" ? "bought" : "sold"} ${grouped(quantity)} at ${grouped(price)}`);
   const name = counterparty === peer.peer_id ? "you" : counterparty_name;
   writeName(who.firstChild, { name, peer_id: counterparty });

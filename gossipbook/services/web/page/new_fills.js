@@ -29,6 +29,10 @@ export class NewFills {
     return [...orders.filter(isOpen), ...tentative].map(({ market }) => market);
   }
 
+  lastSeen(orderId) {
+    return this.#loadSeen().get(orderId);
+  }
+
   // Apply a snapshot or change of any market.
   follow({ orders = [], trades = [], busted = [] }) {
     if (!orders.length) return;

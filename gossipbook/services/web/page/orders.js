@@ -7,7 +7,6 @@ import { $, byTime, fill, make, makeRef, write, writeLink } from "./elements.js"
 import { findMarket, listedOf, listedSymbol } from "./families.js";
 import { isOpen } from "./market_view.js";
 import { numberOf, REASONS, stateOf, whatOf } from "./order_text.js";
-import { mayLackOwnOrders } from "./standing.js";
 import { cancelOrder, cancelOrders } from "./writes.js";
 
 const HOLD_MS = 1500;
@@ -25,7 +24,7 @@ export function setUpOrders(pageState, redrawPage) {
   $("#cancel-all").onclick = () => attempt(() => cancelOrders(state.market.market));
 }
 
-export function drawOrders({ peer, market, whole, mayTrade }) {
+export function drawOrders({ market, whole, account, mayTrade }) {
   shown = holdTimer ? inPlace(currentOrders()) : currentOrders();
   fill(list, shown, { key: ({ id }) => id, create: createRow, show: showRow });
   write($("#orders h2"), mayTrade ? "Your orders" : "Orders of this peer");
@@ -33,8 +32,7 @@ export function drawOrders({ peer, market, whole, mayTrade }) {
   if (failure?.error?.isOver || isSettled) failure = null; // the list shows what is still open
   write($("#orders .error"), failure?.text ?? "");
   $("#orders .empty").hidden = !whole || shown.length > 0;
-  if (whole)
-    write($("#orders .empty"), mayLackOwnOrders(peer) ? "Not known yet" : "No open orders");
+  write($("#orders .empty"), account.mayBeIncomplete ? "Not known yet" : "No open orders");
   const here = shown.filter((order) => isOpen(order) && isIn(market, order));
   $("#cancel-all").hidden = !mayTrade || here.length < 2;
   write($("#cancel-all"), `Cancel all in ${market?.market}`);
@@ -92,7 +90,7 @@ function createRow({ id }) {
     "li",
     {},
     make("span", { className: "name" }),
-    make("span", {}, make("span", { className: "market" }), make("span"), makeRef()),
+    make("span", {}, make("a", { className: "market" }), " ", make("span")),
     make("span", { className: "state" }),
     make(
       "span",
@@ -100,21 +98,23 @@ function createRow({ id }) {
       make("button", { onclick: amend }, "Amend"),
       make("button", { onclick: () => cancel(id) }, "Cancel"),
     ),
+    makeRef(),
   );
 }
 
 function showRow(row, order) {
-  const [name, description, status, actions] = row.children;
-  const [market, what, ref] = description.children;
+  const [name, description, status, actions, ref] = row.children;
+  const [market, what] = description.children;
   const [amendButton, cancelButton] = actions.children;
   const isActive = isOpen(order) && !order.isGone;
   row.className = isActive ? "open" : "";
   what.className = `what ${order.side ?? ""}`;
   write(name, numberOf(order));
-  write(market, order.market === state.market.market ? "" : `${order.market} `);
+  writeLink(market, order.market !== state.market.market && order.market);
   write(what, whatOf(order));
-  writeRef(ref, order.ref);
-  write(status, order.isGone ? "" : stateOf(order, state));
+  write(ref, order.ref ?? "");
+  const standing = isActive && cancelling.has(order.id) ? "cancelling …" : stateOf(order, state);
+  write(status, order.isGone ? "" : standing);
   actions.hidden = !state.mayTrade;
   actions.classList.toggle("idle", !isActive); // invisible, but keeps the row's height
   amendButton.hidden = order.state === "waiting";
@@ -130,6 +130,8 @@ async function cancel(id) {
 }
 
 async function attempt(cancellation, id) {
+  failure = null;
+  redraw();
   try {
     const { refused } = await cancellation();
     const hasFailed = refused && refused !== "already-cancelled";

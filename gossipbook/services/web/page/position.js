@@ -1,28 +1,60 @@
 // The member's position in the chosen market, over all its keys, tentative trades included.
+// Where peers keep no account, the sum of its final fills takes its place.
 
-import { digitsOf, divide, grouped, isZero } from "./decimals.js";
+import { SHOWN_FILLS } from "./account.js";
+import { UNKNOWN } from "./api.js";
+import { add, compare, digitsOf, divide, grouped, isZero, multiply, subtract } from "./decimals.js";
 import { $, write } from "./elements.js";
 import { hasPosition } from "./families.js";
-import { mayLackOwnOrders } from "./standing.js";
+
+const NO_ACCOUNT = "Peers keep no account in this market";
 
 export function drawPosition(state) {
+  const { market } = state;
+  const { totals, note = "" } = market ? positionOf(state) : {};
+  const missing = note ? "unknown" : "…";
+  $("#traded").hidden = !!market?.family && !market.every_s;
+  write($("#position"), totals ? difference(totals.bought, totals.sold) : missing);
+  write($("#net-cash"), totals ? difference(totals.received, totals.spent) : missing);
+  write($("#bought"), totals ? traded(totals.bought, totals.spent, market) : missing);
+  write($("#sold"), totals ? traded(totals.sold, totals.received, market) : missing);
+  write($("#holdings .hint"), note);
+}
+
+// Return the `totals`, if they are known, and a `note` that qualifies them or says why they are not.
+function positionOf(state) {
   const { peer, market, account } = state;
-  $("#traded").hidden = !!market && !hasPosition(market, peer);
   const { value, error } = account.position;
-  const isUnknown = !!error || lacksPosition(state);
-  const position = !isUnknown && value?.market === market?.market ? value : null;
-  const missing = isUnknown ? "unknown" : "…";
-  write($("#position"), position ? signed(position.quantity) : missing);
-  write($("#net-cash"), position ? signed(position.cash) : missing);
-  write($("#bought"), position ? traded(position.bought, position.spent, market) : missing);
-  write($("#sold"), position ? traded(position.sold, position.received, market) : missing);
-  $("#position").title = error?.message ?? "";
+  if (market.family && !market.every_s) return { note: "Each symbol has a position of its own." };
+  if (!hasPosition(market, peer) || (market.parent && error?.status === 410)) return billOf(state);
+  if (error) return { note: error.message };
+  if (lacksPosition(state)) return { note: UNKNOWN };
+  return { totals: value?.market === market.market ? value : null };
+}
+
+// Return the totals of the final fills in a family's market, if the page has all of the family's.
+// To ask for that market's alone would make the peer read the family's whole ledger.
+function billOf({ market, account }) {
+  const { value, error } = account.fills;
+  if (error) return { note: `${NO_ACCOUNT}, and your final fills are not known yet.` };
+  if (value?.market !== market.parent.market) return {};
+  if (account.mayBeIncomplete && !value.fills.length) return { note: UNKNOWN };
+  if (value.fills.length >= SHOWN_FILLS || value.missing_before || value.unresolved)
+    return { note: `${NO_ACCOUNT}. To add up your final fills, use Download CSV.` };
+  const sums = (side) => {
+    const own = value.fills.filter((fill) => fill.market === market.market && fill.side === side);
+    const values = own.map(({ quantity, price }) => multiply(quantity, price));
+    return [own.map(({ quantity }) => quantity).reduce(add, "0"), values.reduce(add, "0")];
+  };
+  const [[bought, spent], [sold, received]] = ["buy", "sell"].map(sums);
+  return { totals: { bought, spent, sold, received }, note: `${NO_ACCOUNT}, so only final fills count.` };
 }
 
 // Return whether the position may be empty only because the peer lacks the history of its key.
-export function lacksPosition({ peer, account }) {
-  const { value } = account.position;
-  return !!value && isZero(value.bought) && isZero(value.sold) && mayLackOwnOrders(peer);
+export function lacksPosition({ account }) {
+  const { value, error } = account.position;
+  if (error?.isUnknown) return true;
+  return !!value && isZero(value.bought) && isZero(value.sold) && account.mayBeIncomplete;
 }
 
 // Format value / quantity with up to two more decimals than `price` has.
@@ -36,7 +68,8 @@ function traded(quantity, value, { tick_size }) {
   return `${grouped(quantity)} at ${averagePrice(value, quantity, tick_size)}`;
 }
 
-function signed(number) {
-  if (isZero(number)) return "0";
-  return number.startsWith("-") ? `−${grouped(number.slice(1))}` : `+${grouped(number)}`;
+function difference(first, second) {
+  const order = compare(first, second);
+  if (!order) return "0";
+  return order > 0 ? `+${grouped(subtract(first, second))}` : `−${grouped(subtract(second, first))}`;
 }

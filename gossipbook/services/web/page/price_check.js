@@ -27,29 +27,35 @@ export function sweep({ side, price: limit, quantity }, levels) {
 }
 
 // Return the warnings that the user has to confirm. `own` and `opposite` are the levels of the
-// order's side and of the other, and `last` is the price of the latest trade, if there is one.
-export function priceWarnings(order, { own, opposite, last }, { tick_size }) {
+// order's side and of the other, and `last` is the latest trade, if there is one. One in an earlier
+// slot or round gets only the wide checks, since prices differ between those.
+export function priceWarnings(order, { own, opposite, last }, { market, tick_size }) {
   const { side, price } = order;
   const swept = sweep(order, order.post_only ? [] : opposite);
   const [bestOwn, bestOpposite] = [own[0]?.[0], opposite[0]?.[0]];
-  const isLastNearer = last && !bestOpposite && !(bestOwn && isWorse(side, bestOwn, last));
-  const best = isLastNearer ? last : (bestOpposite ?? bestOwn);
-  if (!best) return [];
+  const isHere = last?.market === market;
+  const isLastNearer = isHere && !bestOpposite && !(bestOwn && isWorse(side, bestOwn, last.price));
+  const best = isLastNearer ? last.price : (bestOpposite ?? bestOwn);
+  if (!best && !last) return [];
 
-  const beyond = (percent, name, reference) =>
-    `more than ${percent}\u202f% ${side === "buy" ? "above" : "below"} the ${name} price, ${grouped(reference)}`;
-  const bounds = [[multiply(best, LIMITS[side]), beyond(5, isLastNearer ? "last" : "best", best)]];
-  if (last) bounds.push([multiply(last, LAST_LIMITS[side]), beyond(25, "last", last)]);
+  const theBest = (level) => `the best price, ${grouped(level)}`;
+  const theLast = last && `the last price${isHere ? "" : ` in ${last.market}`}, ${grouped(last.price)}`;
+  const beyond = (percent, reference) =>
+    `more than ${percent}\u202f% ${side === "buy" ? "above" : "below"} ${reference}`;
+  const bounds = [];
+  if (best)
+    bounds.push([multiply(best, LIMITS[side]), beyond(5, isLastNearer ? theLast : theBest(best))]);
+  if (last) bounds.push([multiply(last.price, LAST_LIMITS[side]), beyond(25, theLast)]);
   for (const [bound, far] of bounds) {
     const warnings = warningsBeyond(bound, far, { order, swept, opposite, tick_size });
     if (warnings.length) return warnings;
   }
 
-  const usual = last ?? bestOwn ?? bestOpposite;
+  const usual = last?.price ?? bestOwn ?? bestOpposite;
   const rests = price && !order.time_in_force && !swept.worst;
   if (!rests || !isWorse(side, multiply(usual, PASSIVE_LIMITS[side]), price)) return [];
-  const far = `${side === "buy" ? "less than half" : "more than twice"} the ${last ? "last" : "best"} price`;
-  return [`It would rest in the book at ${grouped(price)}: ${far}, ${grouped(usual)}.`];
+  const far = side === "buy" ? "less than half" : "more than twice";
+  return [`It would rest in the book at ${grouped(price)}: ${far} ${theLast ?? theBest(usual)}.`];
 }
 
 // Return the warnings for what lies beyond the price `bound`, which `far` describes. The limit counts

@@ -48,13 +48,24 @@ export function follow(markets, selection) {
   return running ? { symbol: running.market, whenOver: "next round", openAtEntry } : selection;
 }
 
+// Return the listed market with the trades that came before this one's: the family of a slot, or the
+// latest earlier round that is over.
+export function predecessorOf(markets, market) {
+  if (market.parent) return market.every_s ? market.parent : undefined;
+  const rounds = seriesOf(markets, market).filter(({ family }) => !family);
+  const place = rounds.findIndex((round) => round.market === market.market);
+  return rounds.slice(0, place).findLast(isOver);
+}
+
 let menu = "";
 
 // Old rounds go into a group at the end, newest first. The options are replaced only if they
-// change, since that closes an open menu.
-export function drawMenu(markets, symbol) {
+// change, since that closes an open menu. A family's market has an option of its own, so that the
+// family's option leads back to the overview.
+export function drawMenu(markets, chosen) {
   const old = oldRounds(markets);
   const recent = markets.map(({ market }) => market).filter((listed) => !old.has(listed));
+  if (chosen.parent) recent.splice(recent.indexOf(chosen.parent.market) + 1, 0, chosen.market);
   const wanted = JSON.stringify([recent, [...old]]);
   if (wanted !== menu) {
     menu = wanted;
@@ -62,7 +73,7 @@ export function drawMenu(markets, symbol) {
     $("#market").replaceChildren(...options(recent));
     if (old.size) $("#market").append(make("optgroup", { label: "Earlier" }, ...options(old)));
   }
-  $("#market").value = symbol;
+  $("#market").value = chosen.market;
 }
 
 // The symbols of the markets that are over, except the latest few of each series; newest first.

@@ -29,11 +29,6 @@ export function describeStanding(peer) {
   return [`Not final: ${cause}. ${TENTATIVE}`, true];
 }
 
-// Return whether the peer has yet to learn what its key has done, so that "none" is no fact.
-export function mayLackOwnOrders({ awaits_history, caught_up, links }) {
-  return awaits_history || (!caught_up && links.length > 0);
-}
-
 // A peer cannot tell a partition from a crash of the others, so it says only that books may differ.
 function describeWithoutWitnesses({ caught_up, links, unreachable }) {
   const mayDiffer = `books may differ. ${TENTATIVE}`;

@@ -1,13 +1,14 @@
-// The markets of the chosen family: links to its active symbols or open slots, and a field for any
-// other.
+// The markets of the chosen family: links to its overview and to its active symbols, or its open and
+// newly closed slots, and a field for any other.
 
 import { Resource } from "./account.js";
 import { get } from "./api.js";
 import { grouped } from "./decimals.js";
-import { $, fill, make, write } from "./elements.js";
-import { findMarket, listedOf, MAX_SYMBOL_LENGTH, suffixOf } from "./families.js";
+import { $, fill, make, moment, write, writeLink } from "./elements.js";
+import { closedSlots, closeOf, findMarket, listedOf, MAX_SYMBOL_LENGTH, suffixOf } from "./families.js";
 
 const SHOWN = 200;
+const CLOSED_IN_OVERVIEW = 5; // a slot's own row has room for one
 const PAUSE_PER_SYMBOL_MS = 1; // the peer sorts all active symbols for each request
 const form = $("#symbols form");
 
@@ -45,25 +46,32 @@ export function refreshSymbols() {
   if (value?.market !== family.market || Date.now() >= value.nextAt) listing.refresh();
 }
 
-export function drawSymbols({ market }) {
+export function drawSymbols({ market, whole }) {
   const family = listedOf(market);
   $("#symbols").hidden = !family?.family;
   if (!family?.family) return;
   const found = listing.value?.market === family.market ? listing.value : null;
   const { symbols = [], active = [], count = 0 } = found ?? {};
-  const isUnlisted = market.parent && !symbols.includes(market.market);
+  const closed = closedSlots(family, market.parent ? 1 : CLOSED_IN_OVERVIEW);
+  const shown = [...new Set([...closed, ...symbols])];
+  if (market.parent && !shown.includes(market.market)) shown.unshift(market.market);
+  if (family.every_s) shown.sort();
   const show = ({ firstChild: link }, symbol) => {
+    writeLink(link, symbol, labelOf(symbol, family));
     link.ariaCurrent = symbol === market.market ? "page" : null;
     link.className = active.includes(symbol) ? "active" : "";
     link.title = link.className ? `${symbol} has open orders` : symbol;
   };
-  const shown = isUnlisted ? [market.market, ...symbols] : symbols;
-  fill($("#symbols ul"), shown, { key: (symbol) => symbol, create: createLink, show });
-  write($("#symbols h2"), family.every_s ? "Slots, by close in UTC" : "Active symbols");
-  form.suffix.placeholder = family.every_s ? "Other slot" : "New symbol";
+  const create = () => make("li", {}, make("a"));
+  fill($("#symbols ul"), [family.market, ...shown], { key: (symbol) => symbol, create, show });
+  write($("#symbols h2"), family.every_s ? "Slots, by close" : "Active symbols");
+  form.suffix.placeholder = family.every_s ? "Other slot, in UTC" : "New symbol";
+  const traded = [...(whole?.trades.values() ?? [])].map((trade) => trade.market);
+  const twin = [...active, ...traded].find((symbol) => looksLike(symbol, market.market));
+  writeLink($("#twin"), twin, twin && `Did you mean ${suffixOf(twin)}? It has a book of its own.`);
   const none = family.every_s ? "No slot is open." : "No symbol has an open order.";
   const more = count > SHOWN ? `The first ${SHOWN} of ${grouped(String(count))}.` : "";
-  write($("#symbols .hint"), found && !shown.length ? none : more);
+  write($("#symbols .hint"), found && !symbols.length ? none : more);
   write($("#symbols .error"), refusal);
 }
 
@@ -77,9 +85,19 @@ async function load() {
   return { ...shown, active: active.symbols, nextAt };
 }
 
-function createLink(symbol) {
-  const href = `#${new URLSearchParams({ market: symbol })}`;
-  return make("li", {}, make("a", { href }, suffixOf(symbol)));
+// A slot is shown by its close in the reader's time, like all other times on the page.
+function labelOf(symbol, { market, every_s, next_slot, state }) {
+  if (symbol === market) return "Overview";
+  if (!every_s) return suffixOf(symbol);
+  const close = moment(closeOf(suffixOf(symbol))).replace(/:00$/, "");
+  if (symbol === next_slot) return `${close} ${state === "open" ? "current" : "first"}`;
+  return !next_slot || symbol < next_slot ? `${close} closed` : close;
+}
+
+// Return whether two symbols differ, but only in case, hyphens or underscores.
+function looksLike(first, second) {
+  const fold = (symbol) => symbol.toLowerCase().replace(/[-_]/g, "");
+  return first !== second && fold(first) === fold(second);
 }
 
 function howToName({ market, every_s, next_slot }) {

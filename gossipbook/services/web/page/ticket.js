@@ -3,9 +3,9 @@
 import { RequestError, wasTokenRefused } from "./api.js";
 import { isConfirmed } from "./confirmation.js";
 import { compare, grouped, isZero, multiply } from "./decimals.js";
-import { $, write } from "./elements.js";
+import { $, write, writeLink } from "./elements.js";
 import { fillIn, groupingWarnings, numberIn, readNumber, stepByKey } from "./number_fields.js";
-import { orderWarnings } from "./order_check.js";
+import { describeShortfall, orderWarnings } from "./order_check.js";
 import { noteNumbers, numberOf, stateOf, whatOf } from "./order_text.js";
 import { sweep } from "./price_check.js";
 import { whyClosed } from "./terms.js";
@@ -15,27 +15,29 @@ const HOW_TO_TRADE =
   "To trade, add #token=TOKEN to this page's address. When the peer started, it printed that " +
   "link, or the file with the token.";
 const AWAITS_HISTORY = "Orders wait until another peer has reported your earlier ones, if any.";
+const MAX_REF_BYTES = 128;
 const form = $("#ticket form");
 
-let answer = { text: "" }; // the latest result: { text, isBad }, { error } or { order }
-let isSending = false;
+let state, redraw;
+let answer = { text: "" }; // the latest result: { text, isBad }, { error } or { order, shortfall }
+let progress = null; // of the order in flight, as text
 let isEdited = false; // since the last order was read from the form
 let interruptedIn = null; // the round that ended while an order was being typed
 
-export function setUpTicket(state, redraw) {
+export function setUpTicket(pageState, redrawPage) {
+  [state, redraw] = [pageState, redrawPage];
   form.onsubmit = async (event) => {
     event.preventDefault();
-    if (isSending) return;
+    if (progress) return;
     if (answer.order && !isEdited && !form.quantity.value) return startOrder(); // a second Enter
-    isSending = true;
     try {
       await send(state.market);
     } catch (error) {
       answer = { error };
-      $("#answer").scrollIntoView({ block: "nearest" }); // on a phone, it may be below the screen
     }
-    isSending = false;
-    redraw();
+    showProgress(null);
+    if (answer.error || answer.order?.state === "rejected") // on a phone, it may be below the screen
+      requestAnimationFrame(() => $("#answer").scrollIntoView({ block: "nearest" }));
   };
   form.oninput = () => {
     isEdited = true;
@@ -47,13 +49,13 @@ export function setUpTicket(state, redraw) {
     stepByKey(event, state.market?.tick_size, firstPrice(state.view));
 }
 
-export function drawTicket(state) {
-  const { peer, market, view, mayTrade } = state;
+export function drawTicket({ peer, market, view, mayTrade }) {
   const { side, kind } = form.elements;
   const closed = whyClosed(market);
   form.hidden = !mayTrade || !!market?.family;
   const action = `${side.value === "buy" ? "Buy" : "Sell"} ${market?.market ?? ""}`;
-  write($("#send"), closed ?? action);
+  write($("#send"), progress ?? closed ?? action);
+  $("#send").ariaDisabled = !!progress; // a disabled button would lose the focus
   $("#send").className = side.value;
   $("#send").disabled = !peer || !!peer.obstacle || !!closed;
   form.price.disabled = kind.value === "market";
@@ -67,6 +69,7 @@ export function drawTicket(state) {
   write($("#obstacle p"), peer?.obstacle ?? "");
   write($("#answer"), text);
   $("#answer").classList.toggle("bad", !!isBad);
+  writeLink($("#last-round"), answer.lastRound, `Look back at ${answer.lastRound}`);
 }
 
 export function startOrder(side) {
@@ -81,6 +84,14 @@ export function startOrder(side) {
 // Return whether a field is the one in which an order begins, with nothing that typing would keep.
 export function isAtStartOfOrder(field) {
   return field === form.quantity && field.selectionEnd - field.selectionStart === field.value.length;
+}
+
+// Apply an arrow key to the price. Return false if the form has none.
+export function stepPrice(event) {
+  if (form.hidden || form.price.disabled) return false;
+  form.price.focus();
+  form.price.dispatchEvent(new KeyboardEvent("keydown", event));
+  return true;
 }
 
 export function fillInPrice(price) {
@@ -103,9 +114,12 @@ export function clearTicket() {
 export function leaveRound(last, next) {
   const interrupted = isEdited ? last : interruptedIn;
   const unsent = isEdited ? " The order that you were typing was not sent." : "";
+  const { order } = answer;
   clearTicket();
   interruptedIn = interrupted;
-  answer = { text: `${last} is over; now trading in ${next}.${unsent}`, isBad: !!unsent };
+  const text = `${last} is over; now trading in ${next}.${unsent}`;
+  const wasTooLate = order?.market === last && order.reason === "market-closed";
+  answer = { lastRound: last, ...(wasTooLate ? { order } : { text, isBad: !!unsent }) };
 }
 
 export function reportUnlisted(symbol) {
@@ -113,13 +127,14 @@ export function reportUnlisted(symbol) {
   answer = { text, isBad: true };
 }
 
-// Show this order and its state below the form.
-export function report(order) {
+// Show this order and its state below the form. If its market is not in view, the stream follows it.
+export function report(order, shortfall = "") {
   noteNumbers([order]);
-  answer = { order };
+  if (order.filled && order.market !== state.market.market) state.newFills.watch([order]);
+  answer = { order, shortfall };
 }
 
-function currentAnswer({ peer, view, fills, mayTrade }) {
+function currentAnswer({ peer, whole, fills, newFills, mayTrade }) {
   const { error } = answer;
   if (!mayTrade) {
     const refusal = wasTokenRefused() && "The peer has refused the token of this page.";
@@ -127,13 +142,15 @@ function currentAnswer({ peer, view, fills, mayTrade }) {
   }
   if (peer?.obstacle && peer.awaits_history && !peer.links.length) return { text: AWAITS_HISTORY };
   if (peer?.obstacle) return { text: peer.obstacle };
+  if (progress) return { text: progress };
   if (error) return { text: failureText(error), isBad: !error.isOver || !!error.doubt };
   if (!answer.order) return answer;
-  const order = view?.orders.get(answer.order.id) ?? answer.order;
+  const { id } = answer.order;
+  const order = whole?.orders.get(id) ?? newFills.lastSeen(id) ?? answer.order;
   const name = [numberOf(order), whatOf(order), `in ${order.market}`].filter(Boolean).join(" ");
-  // The state of an order in another market would not be kept up to date.
-  if (order.market !== view?.market) return { text: name };
-  return { text: `${name}: ${stateOf(order, { peer, fills })}`, isBad: order.state === "rejected" };
+  const isBad = order.state === "rejected";
+  const text = `${name}: ${stateOf(order, { peer, fills })}`;
+  return { text: isBad && answer.shortfall ? `${text}. ${answer.shortfall}` : text, isBad };
 }
 
 // Price times quantity; for a market order, what the book offers now.
@@ -156,7 +173,8 @@ async function send(market) {
   const lastRound = interruptedIn;
   if (lastRound) warnings.push(`You began to type an order in ${lastRound}, which is over.`);
   isEdited = false;
-  warnings.push(...(await orderWarnings(order, market)));
+  showProgress("Checking …");
+  warnings.push(...(await orderWarnings(order, market, state)));
   const question = `${whatOf(order).replace(/^./, (first) => first.toUpperCase())} in ${order.market}?`;
   const maySend = await isConfirmed(question, warnings);
   if (interruptedIn === lastRound) interruptedIn = null;
@@ -164,23 +182,39 @@ async function send(market) {
     answer = { text: "Not sent." };
     return;
   }
-  report(await placeOrder(order));
+  showProgress("Sending …");
+  const placed = await placeOrder(order);
+  report(placed, await describeShortfall(placed.reason, order));
+  if (placed.state === "rejected") return; // it stays in the form, to be corrected
   if (form.quantity.value !== typed) return; // the next order is being typed
   form.quantity.value = "";
   if (form.ref.value === order.ref) form.ref.value = "";
   if (document.activeElement.matches("#ticket input")) form.quantity.focus();
 }
 
+function showProgress(text) {
+  progress = text;
+  redraw();
+}
+
 function read({ market, tick_size, lot_size }) {
   const { side, kind } = form.elements;
   const quantity = readNumber(form.quantity, "quantity", lot_size);
   const order = { market, side: side.value, quantity };
-  if (form.ref.value) order.ref = form.ref.value;
+  if (form.ref.value) order.ref = readRef(form.ref.value);
   if (kind.value === "market") return { ...order, type: "market" };
   order.price = readNumber(form.price, "price", tick_size);
   if (kind.value === "post") order.post_only = true;
   else if (kind.value !== "limit") order.time_in_force = kind.value;
   return order;
+}
+
+function readRef(ref) {
+  if (/\p{Cc}/u.test(ref)) throw new Error("Remove tabs and control characters from the reference.");
+  const size = new TextEncoder().encode(ref).length;
+  if (size <= MAX_REF_BYTES) return ref;
+  const unit = size === ref.length ? "characters" : "bytes";
+  throw new Error(`The reference has ${size} ${unit}. Shorten it to ${MAX_REF_BYTES}.`);
 }
 
 // Return the initial price: the best on the order's side, or else on the opposite side.

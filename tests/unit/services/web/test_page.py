@@ -238,6 +238,24 @@ def test_page_follows_the_rounds_without_the_order_that_was_being_typed(browser:
         expect(page.locator("#answer")).to_have_text("MUG-5 is over; now trading in MUG-6.")
 
 
+@pytest.mark.release
+def test_first_order_of_a_round_is_checked_against_the_round_before(browser: Browser) -> None:
+    own = keypair(1).peer_id
+    genesis = gb.Genesis("class", [gb.Market("MUG-1")], [own], witnesses=[own])
+    with (
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(gb.open_peer(genesis, keypair(1))) as peer,
+        portal.wrap_async_context_manager(web.serve(peer, port=0)) as link,
+    ):
+        for side in ("buy", "sell"):
+            portal.call(peer.place, gb.LimitOrder("MUG-1", side, price=50, quantity=1))
+        for market in (gb.Market("MUG-1", closes=gb.HALTED), gb.Market("MUG-2")):
+            portal.call(partial(peer.approve, gb.ListMarket(market), wait=True))
+        with pages(browser, link) as (page,):
+            place(page, "sell", "1", "5")
+            expect(page.locator("#warnings")).to_contain_text("below the last price in MUG-1, 50")
+
+
 def test_order_form_on_a_phone_stays_where_it_is_as_the_book_fills_and_empties(
     browser: Browser,
 ) -> None:
@@ -256,7 +274,7 @@ def test_order_form_on_a_phone_stays_where_it_is_as_the_book_fills_and_empties(
         expect(page.locator("#spread")).to_have_text("No bids")
         assert price.bounding_box() == box
         portal.call(buyer.place, tea("buy", "20", 8))
-        expect(page.locator("#spread")).to_have_text("No orders yet")
+        expect(page.locator("#spread")).to_have_text("The book is empty")
         expect(page.locator("#position")).to_have_text("+8")
         assert price.bounding_box() == box
 

@@ -4,9 +4,10 @@ import json
 import shutil
 import subprocess
 from datetime import UTC, datetime, timedelta
+from time import time
 
 import pytest
-from support.browser import chromium, download_fills, place, profile, serious_violations
+from support.browser import chromium, download_fills, pages, place, profile, serious_violations
 
 import gossipbook as gb
 
@@ -24,6 +25,8 @@ CPU = gb.Market("CPU/*", every=timedelta(days=366), ahead=3, funds=gb.Funds(8, 5
 GENESIS = gb.Genesis("shop", [ITEMS, CPU], members=[gb.sim.peer_key(0), gb.sim.peer_key(1)])
 HOSTILE = "=1+1 <img src=x> \u2069\u202e" + "W" * 100
 
+CLIPPED = """[...document.querySelectorAll('html, section, .ref')]
+    .filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.id || box.className)"""
 
 FIND_MARKETS = """
 const { markets, symbols } = JSON.parse(process.argv[1]);
@@ -78,15 +81,20 @@ def test_member_trades_items_with_references_and_picks_a_slot() -> None:
         page.get_by_role("textbox", name="Reference").fill("job-17")
         place(page, "buy", "3", "5")
         expect(page.locator("#fills .ref")).to_have_text(["job-17", HOSTILE])
-        assert page.locator("#fills").evaluate("fills => fills.scrollWidth") <= 360
+        assert page.evaluate(CLIPPED) == []
 
+        page.get_by_label("Symbol to open").fill("Axe")
+        page.keyboard.press("Enter")
+        expect(page.locator("#twin")).to_contain_text("Did you mean axe?")
         page.get_by_label("Symbol to open").fill("a b")
         page.keyboard.press("Enter")
         expect(page.locator("#symbols .error")).to_contain_text("1 to 27 ASCII")
         page.get_by_label("Symbol to open").fill("#&+")
         page.keyboard.press("Enter")
         expect(page.locator("#send")).to_have_text("Buy ITEM/#&+")
-        expect(page.locator("#orders li")).to_contain_text("ITEM/axe buy 3 at 5job-17")
+        expect(page.locator("#orders li")).to_contain_text("ITEM/axe buy 3 at 5")
+        expect(page.locator("#orders .ref")).to_have_text("job-17")
+        expect(page.locator("#twin")).to_be_hidden()
         portal.call(bob.submit, gb.MarketOrder("ITEM/axe", "sell", quantity=1))
         expect(page.locator("#news li")).to_have_text("#1 bought 1 ITEM/axe at 5")
         expect(page.locator("#fills .market")).to_have_text(["ITEM/axe"] * 2)
@@ -99,10 +107,56 @@ def test_member_trades_items_with_references_and_picks_a_slot() -> None:
 
         page.get_by_label("Market", exact=True).select_option("CPU/*")
         slots = [CPU.slot(portal.call(ann.now), later) for later in range(3)]
-        expect(page.locator("#symbols a")).to_have_text([slot[4:] for slot in slots])
-        page.locator("#symbols a").last.click()
+        expect(page.get_by_title(slots[0])).to_contain_text("current")
+        page.get_by_title(slots[2]).click()
         expect(page.locator("#hours")).to_contain_text("Open until")
         place(page, "buy", "2", "10")
         expect(page.locator("#available-cash")).to_have_text("480")
-        page.locator("#symbols a").first.click()
+        page.get_by_title(slots[0]).click()
         expect(page.locator("#available-cash")).to_have_text("500")
+
+
+@pytest.mark.long
+def test_page_reports_and_reaches_a_slot_that_closes_before_an_order_is_sent() -> None:
+    family = gb.Market("CPU/*", every=timedelta(hours=1))
+    keys = [gb.sim.peer_key(0), gb.sim.peer_key(1)]
+    ahead_s = datetime(2040, 1, 2, 9, 30, tzinfo=UTC).timestamp() - time()
+    first, second = "CPU/2040-01-02T10:00", "CPU/2040-01-02T11:00"
+    genesis = gb.Genesis("grid", [family], members=keys)
+    opening = gb.open_peers(genesis, 2, witnesses=1, clock=lambda: time() + ahead_s)
+    screen = {"viewport": {"width": 320, "height": 568}, "timezone_id": "Europe/Berlin"}
+    with (
+        chromium() as browser,
+        start_blocking_portal("trio") as portal,
+        portal.wrap_async_context_manager(opening) as (ann, bob),
+        portal.wrap_async_context_manager(web.serve(ann, port=0)) as link,
+        pages(browser, f"{link}&market={first}", **screen) as (page,),
+    ):
+        answer, menu = page.locator("#answer"), page.locator("#market")
+        portal.call(bob.place, gb.LimitOrder(first, "sell", price=50, quantity=2))
+        portal.call(ann.place, gb.LimitOrder(first, "buy", price=50, quantity=2))
+        expect(page.locator("#hours")).to_contain_text("11:00:00 your time (slot 10:00 UTC)")
+        expect(page.get_by_title(first)).to_have_text("Jan 02 2040 11:00 current")
+
+        place(page, "sell", "3", "40")
+        expect(page.get_by_role("alertdialog")).to_be_visible()
+        ahead_s += 3_600
+        expect(menu).to_have_value(second)
+        portal.call(ann.place, gb.LimitOrder(second, "buy", price=1, quantity=1))  # it signs again
+        portal.call(ann.cancel_orders, second)
+        page.get_by_role("button", name="Send anyway").click()
+        expect(answer).to_contain_text(f"in {first}: rejected: the market was not open")
+
+        place(page, "sell", "3", "5")
+        expect(page.locator("#warnings")).to_contain_text(f"below the last price in {first}, 50")
+        page.keyboard.press("Enter")
+        expect(page.get_by_title(first)).to_have_text("Jan 02 2040 11:00 closed")
+        assert page.evaluate(CLIPPED) == []
+
+        page.locator("#fills").get_by_role("link", name=first).click()
+        expect(page.locator("#spread")).to_have_text("Market closed")
+        expect(page.locator("#traded dd")).to_have_text(["+2", "−100", "2 at 50", "0"])
+        expect(page.locator("#holdings .hint")).to_contain_text("only final fills count")
+        menu.select_option("CPU/*")
+        expect(page.locator("#book")).to_be_hidden()
+        expect(page.locator("#position")).to_have_text("+2")

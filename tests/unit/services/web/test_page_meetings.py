@@ -206,7 +206,7 @@ def test_orders_of_two_logs_have_different_numbers(shop: Shop) -> None:
     expect(numbers).to_have_text([f"#1-{log.hex()[:4]}" for log in logs])
 
 
-def test_clipped_name_keeps_the_digits_of_its_key(shop: Shop) -> None:
+def test_long_name_keeps_the_digits_of_its_key(shop: Shop) -> None:
     page = shop.page
     shop.submit(shop.bob, tea("sell", 50, 2))
     shop.meet()

@@ -327,6 +327,22 @@ def test_typing_an_order_never_switches_the_market(shop: Shop, page: Page) -> No
     expect(page.locator("#send")).to_have_text("Buy TEA")
     expect(quantity).to_have_value("2")
 
+    menu.focus()
+    for key in ("j", "End", "ArrowRight", "ArrowDown", "ArrowDown"):
+        page.keyboard.press(key)
+    expect(page.locator("[name=price]")).to_have_value("49.98")
+    expect(menu).to_have_value("TEA")
+
+
+def test_word_that_misses_its_field_cancels_nothing(shop: Shop, page: Page) -> None:
+    shop.place(shop.alice, tea("buy", "50", 1))
+    expect(page.locator("#orders li.open")).to_have_count(1)
+    page.keyboard.type("axe")
+    decline(page, "#1 buy 1 at 50.00 in TEA")
+    place(page, "buy", "2", "49")  # a cancellation would have been sent before this
+    expect(page.locator("#answer")).to_contain_text(": open")
+    assert sorted(shop.open_orders()) == [(1, 50), (2, 49)]
+
 
 def test_page_opens_in_the_market_of_its_link(browser: Browser, shop: Shop) -> None:
     address, _, token = shop.link.partition("#")
@@ -462,6 +478,18 @@ def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
 
 
 @pytest.mark.release
+def test_csv_export_keeps_the_fills_of_a_peer_that_cannot_know_the_end(
+    shop: Shop, browser: Browser
+) -> None:
+    refusal = {"error": "HistoryUnavailable", "message": ""}
+    trade_at_50(shop)
+    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
+        page.route("**/api/fills?*since=1", lambda route: route.fulfill(status=503, json=refusal))
+        assert len(download_fills(page)[1]) == 1
+        expect(page.locator("#fills .error")).to_contain_text("may lack later fills")
+
+
+@pytest.mark.release
 def test_page_says_that_old_trades_are_gone_and_exports_the_later_fills(
     browser: Browser, shop: Shop
 ) -> None:
@@ -486,22 +514,10 @@ def test_page_takes_fills_from_the_stream_in_a_network_without_witnesses(browser
     with open_shop(has_witness=False) as shop, pages(browser, shop.link) as (page,):
         shop.place(shop.bob, tea("buy", "5", 2))
         place(page, "sell", "2", "5")
-        expect(page.locator("#fills td")).to_have_text(
+        expect(page.locator("#fills td:visible")).to_have_text(
             ["sold 2 at 5.00", "bob", re.compile(":"), "tentative"]
         )
         expect(page.locator("#position")).to_have_text("−2")
-
-
-@pytest.mark.release
-def test_csv_export_keeps_the_fills_of_a_peer_that_cannot_know_the_end(
-    shop: Shop, browser: Browser
-) -> None:
-    refusal = {"error": "HistoryUnavailable", "message": ""}
-    trade_at_50(shop)
-    with pages(browser, shop.link, tolerated=(FAILED_REQUEST,)) as (page,):
-        page.route("**/api/fills?*since=1", lambda route: route.fulfill(status=503, json=refusal))
-        assert len(download_fills(page)[1]) == 1
-        expect(page.locator("#fills .error")).to_contain_text("may lack later fills")
 
 
 @pytest.mark.release
@@ -541,6 +557,91 @@ def test_reopened_page_announces_a_missed_rollback_but_no_old_final_trade(
 
 
 # ---------------------------------------------------------------- requests
+
+
+def test_write_in_flight_says_so_and_is_followed_from_another_market(
+    shop: Shop, page: Page
+) -> None:
+    held: list[Route] = []
+    answer = page.locator("#answer")
+
+    def hold_writes(route: Route) -> None:
+        return route.continue_() if route.request.method == "GET" else held.append(route)
+
+    def release() -> None:
+        while not held:
+            page.evaluate("new Promise(requestAnimationFrame)")
+        held.pop().continue_()
+
+    shop.place(shop.bob, tea("buy", "50", 1))
+    page.route("**/api/orders*", hold_writes)
+    place(page, "sell", "2", "5")
+    decline(page, "Its limit is 5")
+    place(page, "sell", "2", "51")
+    expect(answer).to_have_text("Sending …")
+    expect(page.locator("#send")).to_be_disabled()
+    page.locator("#market").select_option("JAM")
+    release()
+    expect(answer).to_contain_text("#1 sell 2 at 51.00 in TEA: open")
+    shop.place(shop.bob, tea("buy", "51", 1))
+    expect(answer).to_contain_text("in TEA: 1 of 2 filled")
+
+    page.get_by_role("button", name="Amend #1").click()
+    page.keyboard.type("52\n")
+    expect(page.locator("#amend")).to_have_text("Sending …")
+    release()
+    page.get_by_role("button", name="Cancel #1").click()
+    expect(page.locator("#orders .state")).to_have_text("cancelling …")
+    release()
+    expect(answer).to_contain_text("1 filled, the rest cancelled")
+
+
+def test_refused_order_stays_in_the_form_with_the_amounts_to_correct(
+    shop: Shop, page: Page
+) -> None:
+    answer, reference = page.locator("#answer"), page.get_by_role("textbox", name="Reference")
+    for ref, refusal in [
+        ("x" * 129, "The reference has 129 characters. Shorten it to 128."),
+        ("é" * 65, "The reference has 130 bytes. Shorten it to 128."),
+        ("a\tb", "Remove tabs and control characters from the reference."),
+    ]:
+        reference.fill(ref)
+        place(page, "buy", "600", "2000")
+        expect(answer).to_have_text(refusal)
+    reference.fill("x" * 128)
+    page.keyboard.press("Enter")
+    expect(answer).to_contain_text("Needed cash: 1 200 000. Available: 1 000 000.00.")
+    expect(page.get_by_label("Quantity")).to_have_value("600")
+
+    place(page, "sell", "600", "2000")
+    page.get_by_role("button", name="Amend #2").click()
+    page.get_by_label("Remaining").fill("5001")
+    page.keyboard.press("Enter")
+    expect(page.locator("#amendment .error")).to_contain_text("4 401 more. Available: 4 400.")
+
+
+def test_page_says_what_the_peer_cannot_know_yet_and_still_trades(
+    browser: Browser, shop: Shop
+) -> None:
+    def refuse_reads(route: Route) -> None:
+        if route.request.method != "GET":
+            return route.continue_()
+        return route.fulfill(status=503, json={"error": "PositionUnknown", "message": "`wait`"})
+
+    own_reads = re.compile("/api/(position|available|orders|fills)")
+    with profile(browser, tolerated=(FAILED_REQUEST,)) as context:
+        context.route(own_reads, refuse_reads)
+        page = window(context, shop.link)
+        expect(page.locator("#holdings dd")).to_have_text(["unknown"] * 6)
+        expect(page.locator("#holdings .hint")).to_contain_text("cannot know your orders")
+        for panel in ("#orders", "#fills"):
+            expect(page.locator(f"{panel} .empty:visible")).to_have_text("Not known yet")
+        place(page, "buy", "1", "7")
+        expect(page.locator("#answer")).to_contain_text(": open")
+
+        context.unroute(own_reads)
+        expect(page.locator("#position")).to_have_text("0")
+        expect(page.locator("#holdings .hint")).to_be_hidden()
 
 
 def test_request_is_applied_once_even_if_its_response_is_lost(browser: Browser, shop: Shop) -> None:
@@ -660,11 +761,9 @@ def test_trading_page_works_under_a_url_prefix_behind_a_tls_proxy(
 def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, shop: Shop) -> None:
     def expect_best_prices_on_the_first_screen() -> None:
         page.evaluate("scrollTo(0, 0)")
-        expect(page.locator("#jump")).to_be_visible()  # these buttons cover the screen's bottom
-        buttons = page.locator("#jump").bounding_box()
         for row in ("#asks [data-price='101.00']", "#bids [data-price='99.00']"):
             box = page.locator(row).bounding_box()
-            assert 0 < box["y"] < box["y"] + box["height"] <= buttons["y"] < 664
+            assert 0 < box["y"] < box["y"] + box["height"] <= 664 - 60  # above the Buy/Sell bar
 
     asks = [tea("sell", str(101 + step), 1) for step in range(20)]
     shop.place(shop.alice, *asks, *(tea("buy", str(99 - step), 1) for step in range(20)))
@@ -672,6 +771,11 @@ def test_phone_shows_the_best_bid_and_ask_without_scrolling(browser: Browser, sh
     with pages(browser, shop.link, tolerated=(FAILED_REQUEST,), **PHONE | screen) as (page,):
         expect(page.locator("#available")).to_be_visible()
         expect_best_prices_on_the_first_screen()
+        expect(page.locator("#sides")).to_be_in_viewport()
+        expect(page.locator("#jump")).to_be_hidden()  # it would repeat the form's own switch
+        page.set_viewport_size({"width": 390, "height": 400})
+        expect(page.locator("#jump")).to_be_visible()
+        page.set_viewport_size(screen["viewport"])
 
         shop.roll_back_a_purchase(page)
         shop.portal.call(shop.network.heal)
