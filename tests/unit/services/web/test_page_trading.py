@@ -469,7 +469,7 @@ def test_csv_export_follows_the_language_and_says_that_it_lacks_tentative_fills(
     shop.place(shop.alice, jam("buy", "1.250", "1.5"))
     shop.portal.call(shop.network.partition, [shop.alice])
     shop.portal.call(shop.alice.submit, jam("buy", "1.250", 1))
-    with pages(browser, shop.link, locale="de-DE") as (page,):
+    with pages(browser, shop.link, locale="de-DE", tolerated=(FAILED_REQUEST,)) as (page,):
         page.locator("#market").select_option("JAM")
         expect(page.locator("#fills tbody tr")).to_have_count(2)
         _, (fill,) = download_fills(page, ";")
