@@ -1,192 +1,91 @@
-"""Finds the points of a replay from which an order may have expired.
+"""Refuses a table if an expiry could change its trades.
 
-The replay ends no order by itself: only the exchange knows when its day ends, and a further time
-in a row may be an expiry as well as a time of receipt. Neither matters if the order has been filled
-or cancelled by then. The engine decides that, so each point becomes a ``Closed`` step of the case.
+The replay ends no order by itself, since only the exchange knows when its day ends. That does not
+matter if the order has been filled or cancelled by then. The engine decides that, so each possible
+expiry becomes a ``Closed`` step of the case.
 """
 
-import re
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from functools import cache
-from itertools import accumulate, pairwise, repeat
-from typing import NamedTuple
+from itertools import accumulate
 
-from gossipbook.cli.replay.table_columns import Table, is_label
-from gossipbook.cli.replay.table_rows import Column, Request, Row, columns_named
-from gossipbook.cli.replay.table_times import (
-    DATE_NAMES,
-    DAY_S,
-    Moment,
-    Reading,
-    counts_rows,
-    moment_in,
-    readings_of,
-)
+from gossipbook.cli.replay.cases import Closed
+from gossipbook.cli.replay.table_columns import Table
+from gossipbook.cli.replay.table_rows import Column, Request
+from gossipbook.cli.replay.table_times import DAY_S, day_of, moment_in, readings_of, time_of
 from gossipbook.cli.replay.table_words import column_for, is_absent
-from gossipbook.errors import UsageError
 
-_TIME = re.compile(
-    r"""\d:\d\d                                          # 9:30
-      | \b\d{1,4} ([-/.]) \d\d? \1 \d{1,4} (?!\d)        # 2026-03-02
-      | \b\d\d? [- ] [A-Za-z]{3,9} [- ] \d{2,4} $        # 2 Mar 2026
-      | ^[A-Za-z]{3,9} [ ] \d\d? ,? [ ] \d{4} $          # Mar 2, 2026
-      | ^(?i:jan|feb|ma[ry]|apr|ju[nl]|aug|sep|oct|nov|dec) [ ] \d\d? $  # Mar 2
-      | ^[12]\d{9} (\d{3}){0,3} ([.,]\d+)? $             # 1772443800
-    """,
-    re.VERBOSE,
-)
-_CLOCK = re.compile(r"\d\d?:\d\d")
-
-_WITHOUT_TIMES = ". To replay without it"
-_WITHOUT_TIF = (
-    ", and otherwise make it good till cancelled. To replay every order as gtc, even an ioc order"
-)
+_End = tuple[int, Request, Column]
+"""The index of the request before which an order may expire, the order, and the cell's column."""
 
 
-class Expiry(NamedTuple):
-    before: int
-    """The index of the request before which the order must be closed."""
-    order: Request
-    error: UsageError
+def expiries(table: Table, requests: Sequence[Request]) -> Iterator[tuple[int, Closed]]:
+    """Yield a step for each order of a symbol that may expire, with the index of the request that
+    the step precedes.
+    """
+    ends = [end for column in table.columns["expiry"] for end in _stated(table, requests, column)]
+    if tif := column_for("until", table.words):
+        ends += _implied(table, requests, tif)
+    for before, order, column in ends:
+        if before < len(requests):
+            problem = f"may end the order before line {requests[before].row.line}, where it is open"
+            if column in table.columns["contract"]:
+                problem += f". If it names the contract, pass {column.declaration('symbol')}"
+            remedy = "Add a row that cancels the order, or to let none expire, pass --skip expiries"
+            yield before, Closed(order.number, column.error(order.row, f"{problem}. {remedy}"))
 
 
-def has_time(text: str) -> bool:
-    """Return whether a cell seems to have a date, a time of day or a time since 1970."""
-    return bool(_TIME.search(text))
+def refuse_two_contracts(column: Column, taker: Request, maker: Request) -> None:
+    """Raise UsageError if a trade joins two expiries that may name different contracts."""
+    if column.text(taker.row) == column.text(maker.row):
+        return
+    # An empty cell may be a perpetual contract, unless the other order is good till its date.
+    stated = [order for order in (taker, maker) if not is_absent(column.text(order.row))]
+    if len(stated) == 2 or any(order.traits.get("until") != "date" for order in stated):
+        raise column.error(
+            taker.row,
+            f"would trade with {column.text(maker.row)[:60]!r} in line {maker.row.line}. If the "
+            f"column names the contract, pass {column.declaration('symbol')}. If it says when an "
+            f"order ends, pass {column.declaration('expiry')}",
+        )
 
 
-class Timeline:
-    """The times of a table's rows, and its unread columns that can be compared with them."""
-
-    def __init__(self, table: Table) -> None:
-        self._table = table
-        self._moment = cache(moment_in)
-        self._expiries = {column: self._readings(column) for column in table.ignored}
-
-    def is_expiry(self, column: Column) -> bool:
-        """Return whether `expiries` takes each cell of a column for one."""
-        return bool(self._expiries[column])
-
-    def is_one_date(self, column: Column) -> bool:
-        """Return whether a column has the same date throughout, beside times without one."""
-        first, *others = set(map(column.text, self._table.rows)) or {""}
-        return not others and _is_date(first) and not self._day(self._table.rows[0])
-
-    def expiries(self, requests: Sequence[Request]) -> Iterator[Expiry]:
-        """Yield the possible expiries of one symbol's orders that a later request reaches."""
-        for column, readings in self._expiries.items():
-            for reading in readings:
-                yield from self._stated(requests, column, reading)
-        if tif := column_for("until", self._table.words):
-            yield from self._implied(requests, tif)
-
-    def _stated(
-        self, requests: Sequence[Request], column: Column, reading: Reading
-    ) -> Iterator[Expiry]:
-        """Yield an expiry for each cell of a column that is later than its own row."""
-        own = (self._moment(self._time(request.row), reading) for request in requests)
-        times = list(accumulate((time.value if time else Decimal() for time in own), max))
-        for time, request in zip(times, requests, strict=True):
-            end = self._end(request.row, column, reading)
-            if request.action != "cancel" and end is not None and time < end <= times[-1]:
-                yield _expiry(requests, bisect_left(times, end), request, column, _WITHOUT_TIMES)
-
-    def _implied(self, requests: Sequence[Request], tif: Column) -> Iterator[Expiry]:
-        """Yield an expiry for each day order, and for each gtd order that states none."""
-        next_day = len(requests)
-        days = [self._day(request.row) for request in requests]
-        for index in range(1, len(days)):
-            days[index] = days[index] or days[index - 1]  # a row may lack its time
-        for index in reversed(range(len(requests) - 1)):
-            if days[index + 1] != days[index]:
-                next_day = index + 1
-            request = requests[index]
-            until = request.traits.get("until")
-            if until == "day" and next_day < len(requests):
-                yield _expiry(requests, next_day, request, tif, _WITHOUT_TIF)
-            if until == "date" and request.action == "new" and not self._has_expiry(request.row):
-                yield _expiry(requests, index + 1, request, tif, _WITHOUT_TIF)
-
-    def _has_expiry(self, row: Row) -> bool:
-        """Return whether a row has a time after its own, or one that the user has left out."""
-        for column, readings in self._expiries.items():
-            for reading in readings:
-                own, end = self._moment(self._time(row), reading), self._end(row, column, reading)
-                if own and end and own.value < end:
-                    return True
-        return any(has_time(column.text(row)) for column in self._table.waived)
-
-    def _end(self, row: Row, column: Column, reading: Reading) -> Decimal | None:
-        """Return the time at which a cell would end its order; None if it is empty."""
-        text = column.text(row)
-        if is_absent(text):
-            return None
-        moment = self._moment(text, reading)
-        assert moment is not None
-        return moment.value + DAY_S if _is_date(text) else moment.value
-
-    def _readings(self, column: Column) -> list[Reading]:
-        """Return the readings in which a column's cells can be compared with the rows' times."""
-        table = self._table
-        texts = [text for text in set(map(column.text, table.rows)) if not is_absent(text)]
-        if not texts or not table.times:
-            return []
-        if not all(map(has_time, texts)) and (is_label(column) or not counts_rows(table, column)):
-            return []
-        texts += filter(None, map(self._time, table.rows))
-        readings = {*readings_of(table.rows, table.times), *readings_of(table.rows, [column])}
-        return [
-            reading
-            for reading in sorted(readings)
-            if self._have_one_form(texts, reading) and not self._reorders_ties(column, reading)
-        ]
-
-    def _have_one_form(self, texts: Sequence[str], reading: Reading) -> bool:
-        forms = {moment and moment.form for moment in map(self._moment, texts, repeat(reading))}
-        return len(forms) == 1 and None not in forms
-
-    def _reorders_ties(self, column: Column, reading: Reading) -> bool:
-        """Return whether a column may be a finer time, which falls among rows with equal times."""
-        if any(map(is_absent, map(column.text, self._table.rows))):
-            return False
-        for row, later in pairwise(self._table.rows):
-            if self._time(row) == self._time(later):
-                first, second = (self._moment(column.text(at), reading) for at in (row, later))
-                if first and second and second.value < first.value:
-                    return True
-        return False
-
-    def _time(self, row: Row) -> str:
-        """Return a row's time as one text, with its date."""
-        texts = [column.text(row) for column in self._table.times]
-        return " ".join(texts) if texts and _CLOCK.match(texts[-1]) else "".join(texts[-1:])
-
-    def _day(self, row: Row) -> str:
-        """Return a text that changes with a row's date; an empty one if its time shows no date."""
-        times = self._table.times
-        text = times[0].text(row) if times else ""
-        if clock := _CLOCK.search(text):
-            return text[: clock.start()]
-        match self._moment(text):
-            case Moment("utc", seconds):
-                return str(seconds // DAY_S)
-            case Moment("number") if not columns_named([times[0].head], DATE_NAMES):
-                return text[:8] if re.match(r"20\d{6}", text) else ""
-        return text
+def _stated(table: Table, requests: Sequence[Request], column: Column) -> Iterator[_End]:
+    """Yield the earliest end of each order that has an expiry. If that cannot be compared with the
+    rows' times, the order may end at once.
+    """
+    rows = [request.row for request in requests]
+    texts = [time_of(row, table.times) for row in rows]
+    ends: dict[int, list[int]] = {}
+    for reading in readings_of(rows, [*table.times, column]):
+        moments = [moment_in(text, reading) for text in texts]
+        if any(moment is None and text for moment, text in zip(moments, texts, strict=True)):
+            continue
+        times = list(accumulate((own.value if own else Decimal() for own in moments), max))
+        for index, (own, text) in enumerate(zip(moments, map(column.text, rows), strict=True)):
+            if own and (end := moment_in(text, reading)) and end.is_like(own):
+                is_date = end.form == "date" and not end.zone and ":" not in text
+                last = end.value + DAY_S if is_date else end.value  # a date includes its day
+                ends.setdefault(index, []).append(bisect_left(times, last, lo=index + 1))
+    for index, request in enumerate(requests):
+        if request.action != "cancel" and not is_absent(column.text(request.row)):
+            yield min(ends.get(index, [index + 1])), request, column
 
 
-def _is_date(text: str) -> bool:
-    moment = None if ":" in text else moment_in(text) or moment_in(text, "month first")
-    return moment is not None and moment.form == "local"
-
-
-def _expiry(
-    requests: Sequence[Request], index: int, order: Request, column: Column, otherwise: str
-) -> Expiry:
-    problem = (
-        f"may end the order before line {requests[index].row.line}, where it is still open; if so, "
-        f"add a row that cancels it{otherwise}, pass {column.option}"
-    )
-    return Expiry(index, order, column.error(order.row, problem))
+def _implied(table: Table, requests: Sequence[Request], tif: Column) -> Iterator[_End]:
+    """Yield the end of each day order, and of each gtd order that states none."""
+    days = [day_of(request.row, table) for request in requests]
+    for index in range(1, len(days)):
+        days[index] = days[index] or days[index - 1]  # a row may lack its time
+    next_day = len(requests)
+    for index in reversed(range(len(requests) - 1)):
+        if days[index + 1] != days[index]:
+            next_day = index + 1
+        request = requests[index]
+        until = request.traits.get("until")
+        lacks_expiry = request.action == "new" and is_absent(table.text("expiry", request.row))
+        if until == "day":
+            yield next_day, request, tif
+        elif until == "date" and lacks_expiry:
+            yield index + 1, request, tif

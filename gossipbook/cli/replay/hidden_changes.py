@@ -5,98 +5,116 @@ That order would trade as if nothing had happened to it. These are the signs:
 - A row without an action, and so a new order, repeats an order's id.
 - A cancel or an amendment finds no order, although the file seems to have it.
 - An amendment changes more than price and quantity, or may write 0 for an unchanged quantity.
-- A later status of an order, which the replay skips, seems to change it.
+- A status that the replay skips or overrules seems to change an order.
 
 The signs are guesses, so they never change a replay. Each error says how to remove the doubt.
 """
 
 from collections.abc import Sequence
+from itertools import product
 
-from gossipbook.cli.replay.table_columns import Table, id_columns
+from gossipbook.cli.replay.table_columns import Table
 from gossipbook.cli.replay.table_numbers import Numbers
-from gossipbook.cli.replay.table_rows import Column, Request, Row, columns_named
+from gossipbook.cli.replay.table_rows import Column, Request, Row
 from gossipbook.cli.replay.table_words import (
-    FIX_EVENT_NAMES,
     is_absent,
     is_blank,
     is_outcome,
+    is_rejection,
     status_action,
 )
 from gossipbook.errors import UsageError
 
-_SAY_ACTION = "to say what a row means, write new, cancel or amend in a column 'action'"
-
 
 def refuse_hidden_changes(table: Table, requests: Sequence[Request], numbers: Numbers) -> None:
     """Raise UsageError at the first sign. The requests include the skipped ones."""
-    by_symbol: dict[str, list[Request]] = {}
-    for request in requests:
-        by_symbol.setdefault(request.symbol, []).append(request)
     _refuse_lost_changes(table, requests)
-    events = [column for column in table.ignored if columns_named([column.head], FIX_EVENT_NAMES)]
-    for of_symbol in by_symbol.values():
-        for column in id_columns(table):
-            _refuse_repeated_ids(of_symbol, column)
-        _refuse_doubtful_amendments(table, of_symbol, numbers)
-        _refuse_changed_statuses(table, of_symbol, events, numbers)
+    for ids in table.columns["id"]:
+        _refuse_repeated_ids(requests, ids)
+    _refuse_doubtful_amendments(table, requests, numbers)
+    for status in table.columns["status"]:
+        if status == table.status:
+            _refuse_changed_statuses(table, requests, numbers)
+        else:
+            _refuse_overruled_status(table, requests, status)
 
 
 def _refuse_repeated_ids(requests: Sequence[Request], ids: Column) -> None:
     """Refuse a row without an action that has the id of an order which is not cancelled."""
-    placed: set[str] = set()
-    for request in requests:
-        order_id = ids.text(request.row)
-        if request.action == "cancel":
-            placed.discard(order_id)
-        elif request.action == "new" and not is_blank(order_id):
-            if request.is_new_by_default and order_id in placed:
+    placed: set[tuple[str, str]] = set()
+    for row, symbol, _, action, traits, _ in requests:
+        order = symbol, ids.text(row)
+        if action == "cancel":
+            placed.discard(order)
+        elif action == "new" and not is_blank(ids.text(row)):
+            if "action" not in traits and order in placed:
                 sign = "repeats the id of an earlier order, and may cancel or amend it"
-                raise ids.error(request.row, f"{sign}; {_SAY_ACTION}")
-            placed.add(order_id)
+                raise ids.error(row, f"{sign}; write new, cancel or amend in a column 'action'")
+            placed.add(order)
 
 
 def _refuse_doubtful_amendments(
     table: Table, requests: Sequence[Request], numbers: Numbers
 ) -> None:
     """Refuse an amendment to another side or kind of order, or to a new price for no quantity."""
-    placed: dict[str, Request] = {}
-    priced: dict[str, Row] = {}
+    placed: dict[tuple[str, str], Request] = {}
+    priced: dict[tuple[str, str], Row] = {}
     for request in requests:
-        row, _, order_id, action, _ = request
+        row, symbol, order_id, action, traits, _ = request
+        order = symbol, order_id
         if action == "new":
-            placed[order_id], priced[order_id] = request, row
+            placed[order], priced[order] = request, row
         if action != "amend":
             continue
-        for column, meanings, _ in table.words:
-            for role, value in (meanings[column.text(row)] or {}).items():
-                is_term = role in ("side", "type", "tif")
-                if is_term and value not in ("limit", "gtc", placed[order_id].traits.get(role)):
-                    problem = "differs from the order, and only its amounts can be amended"
-                    raise column.error(row, f"{problem}; cancel it, and place a new one")
-        if is_blank(table.price.text(row)):
-            continue
-        quantity = table.quantity.text(row)
-        is_zero = is_absent(quantity) and not is_blank(quantity)
-        if is_zero and not numbers.is_equal(table.price, row, priced[order_id]):
-            problem = "may remove the order, or keep its quantity at the new price"
-            raise table.quantity.error(row, f"{problem}; write cancel, or leave the cell empty")
-        priced[order_id] = row
+        for role in ("side", "type", "tif"):
+            if traits.get(role) not in (None, "limit", "gtc", placed[order].traits.get(role)):
+                problem = f"only an order's amounts can be amended, not its {role}"
+                raise UsageError(f"{row.where}: {problem}; cancel it, and place a new one")
+        if not is_blank(table.price.text(row)):
+            quantity = table.quantity.text(row)
+            is_zero = is_absent(quantity) and not is_blank(quantity)
+            if is_zero and not numbers.is_equal(table.price, row, priced[order]):
+                problem = "may remove the order, or keep its quantity at the new price"
+                raise table.quantity.error(row, f"{problem}; write cancel, or leave the cell empty")
+            priced[order] = row
+
+
+def _refuse_changed_statuses(table: Table, requests: Sequence[Request], numbers: Numbers) -> None:
+    """Refuse a skipped status that is open with other amounts than its order."""
+    stated: dict[tuple[str, str], dict[Column, Row]] = {}  # the latest row with each amount
+    for row, symbol, order_id, action, *_ in requests:
+        amounts = {at: row for at in (table.price, table.quantity) if not is_blank(at.text(row))}
+        status = table.status.text(row) if table.status else ""
+        own = stated.setdefault((symbol, order_id), {})
+        if action == "cancel":
+            own.clear()
+        elif action in ("new", "amend"):
+            own.update(amounts)
+        elif is_outcome(status):  # a fill explains a smaller quantity
+            own.pop(table.quantity, None)
+        elif status_action(status) == "new":
+            for column in sorted(own.keys() & amounts):
+                if not numbers.is_equal(column, row, own[column]):
+                    remedy = f"write replaced in column {table.status}, or remove the row"
+                    raise column.error(row, f"may amend the order; {remedy}")
 
 
 def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
     """Refuse a cancel or an amendment that finds no order, if it may mean one of the file."""
-    orders: dict[tuple[str, str], Row] = {}
-    for row, symbol, order_id, action, _ in requests:
-        if action == "new":  # a row without a symbol may mean an order of any
-            orders[symbol, order_id] = orders["", order_id] = row
-    for row, symbol, order_id, action, _ in requests:
-        if action != "unplaced" or not orders:
+    orders: dict[tuple[Column, str, str], Row] = {}
+    for (row, symbol, _, action, *_), ids in product(requests, table.columns["id"]):
+        if action == "new" and not is_blank(text := ids.text(row)):
+            orders[ids, symbol, text] = orders[ids, "", text] = row  # no symbol may mean any
+    for row, symbol, order_id, action, *_ in requests:
+        if action != "unplaced":
             continue
-        if order_id and (later := orders.get((symbol, order_id))):
-            raise UsageError(
-                f"{row.where}: this row cancels or amends {order_id[:60]!r} before line "
-                f"{later.line} places it; put the oldest row first, or remove this one"
-            )
+        for ids in table.columns["id"]:
+            if order := orders.get((ids, symbol, ids.text(row))):
+                problem = f"finds no order to change, although line {order.line} places one"
+                remedy = "put the oldest row first, or remove this one"
+                if ids != table.columns["id"][0]:
+                    remedy = f"to find orders by this column, pass {ids.declaration('id')}"
+                raise ids.error(row, f"{problem}; {remedy}")
         if not order_id and table.status is None:  # with a status, the row is the whole order
             raise UsageError(
                 f"{row.where}: this cancel or amendment names no order; write the order's id in a "
@@ -104,30 +122,18 @@ def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
             )
 
 
-def _refuse_changed_statuses(
-    table: Table, requests: Sequence[Request], events: Sequence[Column], numbers: Numbers
-) -> None:
-    """Refuse a skipped status that FIX marks as a change, or that is open with other amounts."""
-    if table.status is None:
-        return
-    stated: dict[str, dict[Column, Row]] = {}  # the latest row with each amount of an order
-    for row, _, order_id, action, _ in requests:
-        amounts = [
-            column for column in (table.price, table.quantity) if not is_blank(column.text(row))
-        ]
-        status = table.status.text(row)
-        if action == "cancel":
-            stated.pop(order_id, None)
-        elif action in ("new", "amend"):
-            stated.setdefault(order_id, {}).update(dict.fromkeys(amounts, row))
-        elif action == "fill" and order_id in stated:
-            for column in events:
-                if status_action(column.text(row)) in ("amend", "cancel"):
-                    raise column.error(row, f"changes the order; write it in column {table.status}")
-            if is_outcome(status):  # a fill explains a smaller quantity
-                stated[order_id].pop(table.quantity, None)
-            for column, before in stated[order_id].items():
-                is_open = status_action(status) == "new" and column in amounts
-                if is_open and not numbers.is_equal(column, row, before):
-                    remedy = f"write replaced in column {table.status}, or remove the row"
-                    raise column.error(row, f"may amend the order; {remedy}")
+def _refuse_overruled_status(table: Table, requests: Sequence[Request], column: Column) -> None:
+    """Refuse a change that is reported only by a status beside the action or the first status."""
+    cancelled = {(symbol, order) for _, symbol, order, action, *_ in requests if action == "cancel"}
+    for request in requests:
+        text = column.text(request.row)
+        change = status_action(text)
+        if request.is_replayed:
+            stays = request.may_rest and (request.symbol, request.id) not in cancelled
+            is_lost = is_rejection(text) or (change == "cancel" and stays)
+        else:
+            is_skipped = table.status is not None and request.action == "fill"
+            is_lost = is_skipped and change in ("amend", "cancel")
+        if is_lost:
+            problem = "contradicts the column that says what this row does; correct one of them"
+            raise column.error(request.row, f"{problem}, or pass {column.option}")

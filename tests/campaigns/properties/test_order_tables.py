@@ -1,10 +1,10 @@
 """An order table gives the reference matcher's trades and books, in any CSV dialect.
 
-With a further column under an unknown name, it gives those that the column implies, or is refused.
+A further column under an unknown head is refused. Once it is declared, the table gives the results
+that the column implies, unless its cells leave them in doubt.
 """
 
 import csv
-import shlex
 from collections.abc import Callable
 from decimal import Decimal
 from io import StringIO
@@ -22,6 +22,7 @@ from gossipbook.book.order_types import IOC
 from gossipbook.book.payload import Cancellation, Instruction, Placement, Replacement
 from gossipbook.cli.replay.order_table import read_orders
 from gossipbook.cli.replay.runner import run_case
+from gossipbook.cli.replay.table_heads import TableOptions
 
 AUTHOR = bytes(32)
 MARKETS = gb.Market("SHIB", "0.00000000001", "1000"), gb.Market("BTC", "0.25", "0.00000001")
@@ -76,16 +77,6 @@ def expire(random: Random, requests: list[Request], head: str) -> list[Request]:
     return in_file
 
 
-def move_quantities(random: Random, requests: list[Request], head: str) -> list[Request]:
-    """Write the quantities of amendments and partial cancels in the further column."""
-    absent = random.choice(["", "0"])
-    for row, _ in requests:
-        row[head] = absent
-        if row["Action"] != "new" and "Qty" in row:
-            row |= {head: f"{row.pop('Qty'):f}", "Qty": Decimal(0)}
-    return requests
-
-
 def move_cells(column: str, codes: dict[str, str]) -> Disguise:
     """Return a function that moves a column under the further head, as words or as codes."""
 
@@ -99,49 +90,56 @@ def move_cells(column: str, codes: dict[str, str]) -> Disguise:
     return move
 
 
-def annotate(random: Random, requests: list[Request], head: str) -> list[Request]:
-    texts = random.choice(
-        [["ann", "Bob Marketer", "Christopher"], ["", "by phone", "see the mail"]]
-    )
+def split_symbols(random: Random, requests: list[Request], head: str) -> list[Request]:
+    """Give all rows one symbol, so that only the further column tells the markets apart."""
     for row, _ in requests:
-        row[head] = random.choice(texts)
+        row |= {"Symbol": "SPOT", head: row["market"]}
     return requests
 
 
-DISGUISES: dict[str, Disguise] = {
-    "time": reorder,
-    "expiry": expire,
-    "quantity": move_quantities,
-    "symbol": move_cells("Symbol", {"SHIB": "7203", "BTC": "6758"}),
-    "time in force": move_cells("TIF", {"GTC": "1", "IOC": "3", "FOK": "4", "Post Only": "P"}),
-    "harmless": annotate,
-}
+DISGUISES: list[tuple[str, Disguise]] = [
+    ("time", reorder),
+    ("expiry", expire),
+    ("symbol", move_cells("Symbol", {})),
+    ("symbol", split_symbols),
+    ("action", move_cells("Action", {"new": "A", "cancel": "C", "amend": "M"})),
+    ("tif", move_cells("TIF", {"GTC": "1", "IOC": "3", "FOK": "4", "Post Only": "P"})),
+]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", DISGUISES)
-def test_table_with_a_further_column_matches_reference_or_is_refused(kind: str) -> None:
+@pytest.mark.parametrize(("field", "disguise"), DISGUISES)
+def test_further_column_is_refused_and_matches_reference_once_declared(
+    field: str, disguise: Disguise
+) -> None:
     replay_count = 0
     for seed in range(25):
         random = Random(seed)
         head = "".join(random.choices(ascii_lowercase, k=8))
         requests = draw_requests(random)
-        in_file = DISGUISES[kind](random, requests, head)
+        in_file = disguise(random, requests, head)
         lines = write_table(random, [row for row, _ in in_file], ",").split("\n")
+        if not any(row.get(head) for row, _ in in_file):
+            continue
+        with pytest.raises(gb.UsageError, match=f"--column {head}=symbol"):
+            replayed(lines)
         try:
-            results = replayed(lines)
-        except gb.UsageError as error:
-            assert kind != "harmless", seed
-            if advice := str(error).partition(" pass ")[2]:
-                assert shlex.split(advice) == ["--ignore", head], seed
+            results = replayed(lines, (head, field))
+        except gb.UsageError:
+            assert field in ("time", "expiry", "tif"), seed
         else:
             assert_matches(results, requests)
             replay_count += 1
-    assert replay_count or kind not in ("time", "expiry"), "no table with a right result was drawn"
+    assert replay_count, "no table with a right result was drawn"
 
 
-def replayed(lines: list[str]) -> list[dict[str, Any]]:
-    return [run_case(case)[0]["table"] for case in read_orders("t", lines)]
+def replayed(lines: list[str], *columns: tuple[str, str]) -> list[dict[str, Any]]:
+    results = [
+        run_case(case)[0]["table"] for case in read_orders("t", lines, TableOptions(columns))
+    ]
+    return [
+        result | {"symbol": result["symbol"].replace("SPOT", "").strip(" /")} for result in results
+    ]
 
 
 def assert_matches(results: list[dict[str, Any]], requests: list[Request]) -> None:

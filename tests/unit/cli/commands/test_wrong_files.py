@@ -11,6 +11,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.names import read_names
 from gossipbook.cli.replay import cases, runner
+from gossipbook.cli.replay.table_heads import TableOptions
 from gossipbook.services.web.tokens import load_token
 
 CONTROLS = "\x1b]0;title\x07\x9b\x7f\u202e"
@@ -61,7 +62,7 @@ def test_text_of_another_kind_is_refused_by_its_first_lines(line, monkeypatch):
     lines = iter([line] * 100_000)
     monkeypatch.setattr(cases, "read_lines", lambda path: lines)
     with pytest.raises(gb.UsageError, match="log:1: "):
-        runner.read_file("log")
+        runner.read_file("log", TableOptions())
     assert len(list(lines)) > 98_000
 
 

@@ -14,6 +14,8 @@ from click.testing import CliRunner
 import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.replay.runner import read_file, run_case
+from gossipbook.cli.replay.table_heads import NAMES, TableOptions
+from gossipbook.cli.replay.table_rows import columns_named
 
 
 class Outcome(NamedTuple):
@@ -65,13 +67,16 @@ def test_report_shows_the_original_id_and_number_of_each_order(replay: Replay) -
     assert outcome.rows("asks") == ["line 4 11.0 1", "line 5 11.0 3"]
 
 
-@pytest.mark.parametrize("head", ["type", "action"])
-def test_letters_mean_the_same_under_type_and_action(replay: Replay, head: str) -> None:
-    table = head + ",id,side,price,qty\n{0},a,B,10,5\n{1},a,B,10,{2}\n{0},b,S,10,3\n"
-    for letters, trades in [("LC5", []), ("AC5", []), ("ND2", []), ("AM2", ["b a 10 2"])]:
-        assert replay(table.format(*letters)).rows("trades") == trades
-    ambiguous = replay(table.format(*"LC5") + "M,b,S,10,1")
-    assert ambiguous.status == 2 and f"5: column '{head}': 'M'" in ambiguous.stderr
+def test_meaning_of_a_letter_depends_on_the_field_of_its_column(replay: Replay) -> None:
+    table = "{0},id,side,price,qty\n{1},a,B,10,5\n{2},a,B,10,{3}\n{1},b,S,10,3\n"
+    assert replay(table.format("type", *"LC5")).rows("trades") == []
+    for letters, trades in [("AC5", []), ("ND2", []), ("AM2", ["b a 10 2"])]:
+        assert replay(table.format("action", *letters)).rows("trades") == trades
+        assert "2: column 'type'" in replay(table.format("type", *letters)).stderr
+        declared = replay(table.format("type", *letters), "--column", "type=action")
+        assert declared.rows("trades") == trades
+    modified = replay(table.format("type", *"LC5") + "M,b,S,10,1")
+    assert modified.status == 2 and "5: column 'id': 'b' repeats" in modified.stderr
 
 
 def test_json_document_is_not_taken_for_a_table(replay: Replay) -> None:
@@ -142,9 +147,6 @@ def test_order_type_and_time_in_force_are_combined(
 @pytest.mark.parametrize(
     ("head", "first", "second"),
     [
-        ("type", "spot", "spot"),
-        ("type", "trade", "trade"),
-        ("type", "sell", "buy"),
         ("Trader", "Christopher", "X"),
         ("trader", "Day", "SL"),
         ("username", "ann", "bob"),
@@ -155,22 +157,19 @@ def test_order_type_and_time_in_force_are_combined(
         ("account_id", "4711", "17"),
         ("Fee (USD)", "0.25", "0.10"),
         ("comment", "do not cancel", "call at 10:30"),
-        ("Bemerkung", "", "eilig"),
-        ("Bemerkung", "eilig", "wie gestern am Telefon mit Ann besprochen"),
+        ("note", "cancelled", "IOC"),
         ("ref", "x17", "x5"),
-        ("stop price", "0", "0.00"),
-        ("reduce only", "N", "N"),
-        ("Datum", "2.3.2026", "2.3.2026"),
-        ("status", "filled", "done"),
+        ("Reference No", "4711", "4711"),
+        ("delivery", "", ""),
         ("symbol", "", ""),
     ],
 )
-def test_column_without_effect_is_ignored_and_reported(
+def test_harmless_or_empty_column_is_ignored_and_reported(
     replay: Replay, head: str, first: str, second: str
 ) -> None:
-    outcome = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};note")
+    outcome = replay(f"side;price;qty;{head}\nbuy;10;1;{first}\nsell;10;1;{second};")
     assert outcome.reports[0]["trades"] == [[1, 0, 10, 1]]
-    assert f"t.csv: ignored columns: {head!r}, 5 (unnamed)\n" in outcome.stderr
+    assert f"t.csv: ignored columns: {head!r}\n" in outcome.stderr
 
 
 @pytest.mark.parametrize(
@@ -184,9 +183,12 @@ def test_column_without_effect_is_ignored_and_reported(
         ("post only", "yes", "maybe"),
         ("status", "open", "killed"),
         ("status", "filled", "void"),
+        ("status", "", "storniert"),
+        ("tif", "", "AtTheClose"),
+        ("type", "", "spot"),
     ],
 )
-def test_partly_understood_column_is_refused(
+def test_unknown_word_in_a_known_column_is_refused(
     replay: Replay, head: str, known: str, unknown: str
 ) -> None:
     outcome = replay(f"side,price,qty,{head}\nbuy,10,1,{known}\nsell,10,1,{unknown}")
@@ -200,36 +202,25 @@ def test_partly_understood_column_is_refused(
         ("action", "EVENT_NEW CANCEL_REJECTED", "3: column 'action': 'CANCEL_REJECTED' is unk"),
         ("action", "EVENT_NEW EVENT_CANCEL_ALL", "3: column 'action': 'EVENT_CANCEL_ALL' is unk"),
         ("action", "EVENT_NEW EVENT_OTHER", "3: column 'action': 'EVENT_OTHER' is unknown"),
-        ("note", "EVENT_NEW EVENT_CANCEL", "3: column 'note': 'EVENT_CANCEL' may be a cancel"),
-        ("note", "x amended", "3: column 'note': 'amended' may be a cancel or an"),
-        ("what", "orderCxl orderCxl", "2: column 'what': 'orderCxl' may be a cancel"),
-        ("is_canceled", "0 TRUE", "3: column 'is_canceled': 'TRUE' may be a flag"),
-        ("action,x", "new, ,Removed", "3: column 'x': 'Removed' may be a cancel"),
-        ("execType", "0 4", "3: column 'execType': 'cancelled' may be a cancel"),
+        ("execType", "0 4", "3: column 'execType': 'cancelled' ends an order"),
         ("id", "a a", "3: column 'id': 'a' repeats"),
-        ("id,art", "a,neu a,storno", "3: column 'id': 'a' repeats"),
-        ("id,seq,code", "a,1,1 b,2,1 a,3,3", "4: column 'id': 'a' repeats"),
-        ("id,OrderHash,code", "1,a,1 2,a,3", "3: column 'OrderHash': 'a' repeats"),
-        ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' may be the end"),
-        ("ordStatus,status", "CANCELED,new NEW,new", "2: column 'ordStatus': 'CANCELED' may"),
-        ("ordStatus,action", "4,new 0,new", "2: column 'ordStatus': 'cancelled' may be the end"),
-        (
-            "ordStatus,event",
-            "CANCELED,EVENT_NEW",
-            "2: column 'ordStatus': 'CANCELED' may be the end",
-        ),
+        ("id,OrderHash", "1,a 2,a", "3: column 'OrderHash': 'a' repeats"),
+        ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' contradicts"),
+        ("id,action,status", "a,new,new a,cancel,CancelRejected", "3: column 'status': 'CancelR"),
+        ("id,op,status", "a,OP_NEW,new a,OP_UPDATE,canceled", "3: column 'status': 'canceled' co"),
+        ("ordStatus,status", "CANCELED,new NEW,new", "2: column 'ordStatus': 'CANCELED' contra"),
+        ("ordStatus,action", "4,new 0,new", "2: column 'ordStatus': 'cancelled' contradicts"),
+        ("ordStatus,event", "CANCELED,EVENT_NEW", "2: column 'ordStatus': 'CANCELED' contradicts"),
         ("ordStatus", "CANCELED SUSPENDED", "3: column 'ordStatus': 'SUSPENDED' is unknown"),
         ("id,ordStatus", "a,0 a,9", "3: column 'ordStatus': '9' is unknown"),
-        ("id,ordStatus,execType", "a,0,0 a,1,5", "3: column 'execType': 'replaced' changes"),
-        ("id,action,x", "a,new, a,cancel,CancelRejected", "3: column 'x': 'CancelRejected' may"),
-        ("id,action,new id", "a1,new, a1,amend,a2 a2,cancel,", "3: column 'new id': 'a2' may be"),
-        ("id,replaces", "a1, a2,a1", "3: column 'replaces': 'a1' may be an order"),
-        ("id,action,tif", "a,new, a,amend,ioc", "3: column 'tif': 'ioc' differs from the order"),
+        ("id,ordStatus,execType", "a,0,0 a,1,5", "3: column 'execType': 'replaced' contradicts"),
+        ("id,action,tif", "a,new, a,amend,ioc", "3: only an order's amounts can be amended"),
         ("id,action", "a,new ,cancel", "3: this cancel or amendment names no order"),
-        ("id,action", "a,cancel a,new", "2: this row cancels or amends 'a' before line 3"),
-        ("id,status", "a,cancelled a,new", "2: this row cancels or amends 'a' before line 3"),
-        ("id,action,sym", "a,cancel, a,new,X b,new,Y", "2: this row cancels or amends 'a'"),
-        ("id,action,origClOrdID", "a,new, b,cancel,a", "3: column 'origClOrdID': 'a' may be"),
+        ("id,action", "a,cancel a,new", "2: column 'id': 'a' finds no order to change"),
+        ("id,status", "a,rejected a,new", "2: column 'id': 'a' finds no order to change"),
+        ("id,action,sym", "a,cancel, a,new,X b,new,Y", "2: column 'id': 'a' finds no order"),
+        ("type", "C C", "2: column 'type': 'C' places no order in any row"),
+        ("type", "trade trade", "2: column 'type': 'trade' places no order in any row"),
     ],
 )
 def test_table_that_may_hide_a_cancel_or_amendment_is_refused(
@@ -261,9 +252,9 @@ def test_cancel_in_another_symbol_is_only_skipped(replay: Replay) -> None:
 @pytest.mark.parametrize(
     ("heads", "rows", "error", "resting"),
     [
-        ("id,type", "a,limit b,StopLimit", "3: column 'type': 'StopLimit' is an order type", "a"),
-        ("id,type", "a,iceberg b,limit", "2: column 'type': 'iceberg' is an order type", "b"),
-        ("id,type,tif", "a,limit,opg b,,", "2: column 'tif': 'opg' is an order type", "b"),
+        ("id,type", "a,limit b,StopLimit", "3: a stop, iceberg or auction order", "a"),
+        ("id,type", "a,iceberg b,limit", "2: a stop, iceberg or auction order", "b"),
+        ("id,type,tif", "a,limit,opg b,,", "2: a stop, iceberg or auction order", "b"),
         ("id,status", "a,new b,cancelled", "3: column 'status': 'cancelled' ends an order", "a"),
         ("id,status", "a,expired b,new", "2: column 'status': 'expired' ends an order", "b"),
         ("id,status", "a,new a,filled", "3: column 'status': 'filled' reports a trade", "a"),
@@ -297,22 +288,19 @@ def test_option_ignores_whatever_a_column_says(replay: Replay, cell: str) -> Non
 @pytest.mark.parametrize(
     ("heads", "rows", "resting"),
     [
-        ("id,action,why", "a,new,mine a,cancel,cancelled", 0),
+        ("id,action,reason", "a,new,mine a,cancel,cancelled", 0),
         ("id,action,status", "a,new,cancelled a,cancel,cancelled", 0),
-        ("id,action,x", "a,new, a,amend,OrderCancelReplace", 1),
+        ("id,action", "a,new a,OrderCancelReplace", 1),
+        ("id,ordStatus,execType", "a,0,0 a,6,6 a,4,4", 0),
         ("action,tif,status", "new,ioc,expired", 0),
         ("id,type,trader", "a,limit,ann a,cancel,ann a,limit,bob", 1),
         ("id,action,trader", "a,new,ann a,new,bob", 1),
-        ("lasts,stp,hash", "GoodTillCancel,CANCEL_NEWEST,aGFzaDcXlaGFzaDE1aGFzaDE=", 1),
-        ("cancelled,cancel_on_disconnect", "false,false", 1),
     ],
 )
-def test_ignored_column_that_hides_no_cancel_is_only_listed(
+def test_further_column_that_hides_no_cancel_needs_no_option(
     replay: Replay, heads: str, rows: str, resting: int
 ) -> None:
-    outcome = replay(bids(heads, rows))
-    assert len(outcome.rows("bids")) == resting
-    assert "ignored columns" in outcome.stderr
+    assert len(replay(bids(heads, rows)).rows("bids")) == resting
 
 
 @pytest.mark.parametrize(
@@ -323,7 +311,6 @@ def test_ignored_column_that_hides_no_cancel_is_only_listed(
         ("id,type", "a,OrderAddedEvent b,OrderAddedEvent a,OrderDeletedEvent"),
         ("id,action", "a,new b,new a,MSG_TYPE_CXL"),
         ("id,order id,event", "1,a,EVENT_NEW 2,b,EVENT_NEW 3,a,EVENT_CANCEL"),
-        ("id,op,status", "a,OP_NEW,new b,OP_NEW,new a,OP_UPDATE,canceled"),
     ],
 )
 def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, rows: str) -> None:
@@ -332,9 +319,10 @@ def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, ro
     assert outcome.stderr.count("prices in units") == 1
 
 
-def test_status_overrides_the_cancel_of_an_event_log(replay: Replay) -> None:
-    outcome = replay(bids("id,event,status", "a,EVENT_NEW,NEW a,EVENT_CANCEL,CANCEL_REJECTED"))
-    assert outcome.rows("bids") == ["a 10 1"]
+def test_cancel_that_finds_its_order_only_by_a_further_id_is_refused(replay: Replay) -> None:
+    table = bids("id,OrderHash,action", "1,a,new 2,b,new 3,a,cancel")
+    assert advised_options(replay(table)) == ["--column", "OrderHash=id"]
+    assert replay(table, "--column", "OrderHash=id").rows("bids") == ["b 10 1"]
 
 
 def test_invalid_amendment_in_an_event_log_is_refused(replay: Replay) -> None:
@@ -384,7 +372,7 @@ def test_every_skipped_or_rejected_row_is_reported(replay: Replay) -> None:
         "t.csv: line 1: left out: above the table",
         "t.csv: line 5: left out: comment",
         "t.csv: line 9: left out: repeats the header",
-        "t.csv: lines 6, 7: left out: a cancelled or amended order that no earlier row places",
+        "t.csv: lines 6, 7: left out: changes an order that no earlier row places",
         "t.csv: line 8: left out: stop, iceberg and auction orders are not supported",
         (
             "t.csv: lines 12, 13, 14, 15, 16, 17, 18, 19, 20, 21 and 2 more: left out: "
@@ -455,7 +443,7 @@ def test_number_is_read_exactly(
         ("side;price;qty\nb;10,5;1\nb;1;1.250", "3: column 'qty': '1.250' is ambiguous; write 125"),
         ('side,price,qty\nbuy,"1,000",1', "2: column 'price': '1,000' is ambiguous"),
         ("side\tprice\tqty\nbuy\t1,000\t1", "2: column 'price': '1,000' is ambiguous"),
-        ("side,price,qty\nbuy,1,000,5", "2: columns 'price' and 'qty': '1,000,5' is ambiguous"),
+        ("side,price,qty\nbuy,1,000,5", "1: unknown columns could change the trades: 4 (unn"),
         ("side;price;qty\nb;1,5;1\nb;1.5;1", "3: column 'price': '1.5' does not fit the decimal c"),
         ("side,price,qty\nbuy,,1", "2: column 'price': an empty cell is not a number"),
         ("side,price,qty\nbuy,nan,1", "2: column 'price': 'nan' is not a number"),
@@ -469,8 +457,9 @@ def test_number_is_read_exactly(
         ),
         ("side,price,qty\nbuy,1,1\nhold,1,1", "3: column 'side': 'hold' is unknown; write one"),
         ("side,price,qty\nhold,1,1", "2: column 'side': 'hold' is unknown; write one of buy"),
-        ("side,price,qty\nbuy,1,1\n,1,1", "3: column 'side': an empty cell is not a side"),
-        ("type,price,qty\nlimit,1,1", "2: column 'type': 'limit' is not a side; add a column"),
+        ("side,price,qty\nbuy,1,1\n,1,1", "3: no side in ',1,1'; write buy or sell"),
+        ("type,price,qty\nlimit,1,1", "2: no side in 'limit,1,1'; write buy or sell under 'side'"),
+        ("```csv\nside,price,qty\nbuy,1,1\n```", "4: no side in '```'"),
         ("side,price,qty,tif\nb,1,1,ioc\nb,1,1,soon", "3: column 'tif': 'soon' is unknown"),
         ("side,price,qty,type,tif\nb,1,1,ioc,fok", "2: column 'tif': 'fok' contradicts ioc"),
         ("side,price,qty,type,tif\nb,1,1,market,post", "2: column 'tif': 'post' makes a post-only"),
@@ -564,11 +553,11 @@ def test_mutated_table_is_replayed_or_refused_with_line_number(tmp_path: Path) -
             tokens[at : at + random.randint(0, 1)] = [random.choice(PIECES)]
         path.write_text("".join(tokens), "utf-8")
         try:
-            for case in read_file(str(path)):
+            for case in read_file(str(path), TableOptions()):
                 run_case(case)
         except gb.UsageError as error:
             assert re.match(rf"{re.escape(str(path))}:\d+: ", str(error)), tokens
-            assert len(str(error)) < 1_000
+            assert len(str(error)) < 2_000
             refused += 1
     assert 50 < refused < 200  # both outcomes are exercised
 
@@ -616,7 +605,7 @@ def test_cancel_removes_its_quantity_and_keeps_the_priority_of_the_rest(
         ("a,cancel,,,half", "4: column 'qty': 'half' is not a number"),
         ("a,amend,,11,0", "4: column 'qty': '0' may remove the order, or keep its quantity"),
         ("a,amend,,0,4", "4: column 'price': '0' is not above zero"),
-        ("a,amend,buy,9,4", "4: column 'side': 'buy' differs from the order"),
+        ("a,amend,buy,9,4", "4: only an order's amounts can be amended, not its side"),
     ],
 )
 def test_ambiguous_cancel_or_amendment_is_refused(replay: Replay, rows: str, error: str) -> None:
@@ -672,78 +661,8 @@ def test_invalid_amendment_by_fix_status_is_refused(replay: Replay) -> None:
     assert replay(f"id,side,type,price,qty,ordStatus\n{rows}").status == 2
 
 
-@pytest.mark.parametrize(
-    ("heads", "rows", "error"),
-    [
-        ("Item", "TEA JAM", "3: column 'Item': 'JAM' may be an instrument"),
-        ("Item", "7203 7203 9984", "2: column 'Item': '7203' may be a time, a code"),
-        ("Name", "Apple Tesla", "3: column 'Name': 'Tesla' may be an instrument"),
-        ("Description", "APPLE TESLA", "3: column 'Description': 'TESLA' may be an instrument"),
-        ("asset,currency", "BTC,USD BTC,EUR", "3: column 'currency': 'EUR' may be a part of the"),
-        ("symbol,right", "TEA,call TEA,put", "3: column 'right': 'put' may be a part of the"),
-        ("symbol,status", "TEA,offen TEA,storniert", "2: column 'status': 'offen' may be an act"),
-        ("tif", "AtTheClose AtTheClose", "2: column 'tif': 'AtTheClose' may be an action, a"),
-        ("symbol,type", "TEA,Limite TEA,Bestens", "2: column 'type': 'Limite' may be an action"),
-        ("id,action,total", "a,new, a,amend,2", "3: column 'total': '2' may be a new amount"),
-        ("t", "30 20 10", "2: column 't': '30' may be a time"),
-        ("time_ms", "1000 3000 2000", "2: column 'time_ms': '1000' may be a time"),
-        ("epoch", "1767000020 1767000030 1767000010", "2: column 'epoch': '1767000020' may be"),
-        ("bis", "2026-03-02T10:00 2026-03-02T11:00 2026-03-02T09:00", "2: column 'bis': '2026-03"),
-        ("von,bis", "9:30,9:33 9:31,9:32", "2: column 'von': '9:30' may be the row's time"),
-        ("time,fine", "9:30,9:30:02 9:30,9:30:01", "2: column 'fine': '9:30:02' may be the row's"),
-        ("note", "- 2026-03-02", "3: column 'note': '2026-03-02' may be the row's time or an"),
-        ("lifetime", "60s 60s", "2: column 'lifetime': '60s' may be"),
-        ("trigger", "0 $9.50", "3: column 'trigger': '$9.50' may be"),
-        ("comment", "- IOC", "3: column 'comment': 'IOC' may be an order type"),
-        ("how", "day day", "2: column 'how': 'day' may be an order type or a time in force"),
-        ("how", "StopLoss -", "2: column 'how': 'StopLoss' may be an order type"),
-        ("maker", "N Y", "3: column 'maker': 'Y' may be a flag"),
-        ("id,action,neu", "a,new,0 a,amend,4 a,amend,5", "3: column 'neu': '4' may be a new amo"),
-        ("id,action,neu", "a,new,10 a,amend,11 a,amend,12", "2: column 'neu': '10' may be"),
-        ("id,action,part", "a,new, a,cancel,0.5", "3: column 'part': '0.5' may be a new amount"),
-    ],
-)
-def test_column_that_could_change_the_result_is_refused_until_its_option_is_given(
-    replay: Replay, heads: str, rows: str, error: str
-) -> None:
-    outcome = replay(bids(heads, rows))
-    assert (outcome.status, outcome.reports) == (2, [])
-    assert f"Error: t.csv:{error}" in outcome.stderr
-    assert replay(bids(heads, rows), *advised_options(outcome)).status == 0
-
-
-def test_date_without_a_year_is_no_plain_text(replay: Replay) -> None:
-    outcome = replay("symbol,side,price,qty,when\nTEA,buy,11,1,Mar 3\nTEA,sell,10,1,Mar 2")
-    assert outcome.status == 2 and "'Mar 3' may be the row's time" in outcome.stderr
-
-
 def advised_options(outcome: Outcome) -> list[str]:
     return shlex.split(outcome.stderr.rpartition(" pass ")[2])
-
-
-def test_error_has_the_options_for_all_doubtful_columns(replay: Replay) -> None:
-    table = bids("trader,ann's code", "ann,7,yes")
-    options = advised_options(replay(table))
-    assert options == ["--ignore", "ann's code", "--ignore", "6"]
-    assert replay(table, *options).rows("bids") == ["line 2 10 1"]
-
-
-@pytest.mark.parametrize(
-    ("heads", "rows"),
-    [
-        ("", "0 1 2"),
-        ("time_ms", "1000 1000 1001"),
-        ("time,seq", "9:32,5 9:31,8 9:30,9"),
-        ("time,seq", "9:32,9 9:31,8 9:30,5"),
-        ("Item,symbol", "ann,TEA bob,TEA ann,TEA"),
-        ("symbol,currency", "TEA,USD JAM,EUR TEA,USD"),
-        ("time,sent", "9:30,9:29 9:31,9:20 9:32,9:32"),
-    ],
-)
-def test_counter_label_or_earlier_time_needs_no_option(
-    replay: Replay, heads: str, rows: str
-) -> None:
-    assert len(replay(bids(heads, rows)).rows("bids")) == 3
 
 
 def test_option_also_leaves_out_a_column_that_would_be_read(replay: Replay) -> None:
@@ -753,8 +672,8 @@ def test_option_also_leaves_out_a_column_that_would_be_read(replay: Replay) -> N
 
 def test_option_that_can_ignore_nothing_is_refused(replay: Replay) -> None:
     for text, column, error in [
-        (bids("x", "1"), "y", "--ignore 'y' names no column"),
-        (bids("x", "1"), "price", "--ignore leaves no column 'price'"),
+        (bids("x", "1"), "y", "there is no column 'y'"),
+        (bids("note", "1"), "price", "the options leave no column 'price'"),
         (MESSAGES, "1", "--ignore is for tables of orders"),
         ('{"op": "case", "name": "x"}', "1", "--ignore is for tables of orders"),
     ]:
@@ -765,14 +684,16 @@ def test_option_that_can_ignore_nothing_is_refused(replay: Replay) -> None:
 @pytest.mark.parametrize(
     ("heads", "first", "second", "column"),
     [
-        ("time,tif,x", "9:30,gtd,9:35", "9:35,gtc,", "x"),
-        ("time,tif,x", "9:30,gtd,9:36", "9:35,gtc,", None),
-        ("time,x", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:36Z,0", "x"),
-        ("time,x", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:34Z,0", None),
-        ("date,time,x", "3/13/26,9:30,3/13/26", "3/14/26,9:00,", "x"),
-        ("date,time,x", "3/13/26,9:30,3/13/26", "3/13/26,16:00,", None),
+        ("time,tif,until", "9:30,gtd,9:35", "9:35,gtc,", "until"),
+        ("time,tif,until", "9:30,gtd,9:36", "9:35,gtc,", None),
+        ("time,until", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:36Z,0", "until"),
+        ("time,until", "2026-03-02 09:30Z,1772444100", "2026-03-02 09:34Z,0", None),
+        ("date,time,until", "3/13/26,9:30,3/13/26", "3/14/26,9:00,", "until"),
+        ("date,time,until", "3/13/26,9:30,3/13/26", "3/13/26,16:00,", None),
         ("time,tif", "9:30,gtd", "9:31,", "tif"),
-        ("time,tif,sent", "9:30,gtd,9:29", "9:31,,9:30", "tif"),
+        ("time,until", "9:30,9:29", "9:31,", "until"),
+        ("time,until", "9:30,tomorrow", "9:31,", "until"),
+        ("until", "2026-03-02", "", "until"),
         ("time,tif", "2026-03-02T23:00+01:00,day", "2026-03-03T00:30+01:00,", "tif"),
         ("time,tif", "2026-03-02 09:30,day", "2026-03-02 16:00,", None),
         ("time,tif", "1772443800000,day", "1772530200000,", "tif"),
@@ -793,18 +714,16 @@ def test_order_that_is_open_after_a_possible_expiry_is_refused(
     assert outcome.rows("trades") == ["b a 10 1"]
 
 
-def test_day_order_has_a_remedy_that_keeps_other_orders_immediate(replay: Replay) -> None:
+def test_skipping_expiries_keeps_other_orders_immediate(replay: Replay) -> None:
     table = (
         "time,id,side,price,qty,tif\n"
         "2026-03-02 09:30,a,sell,10,1,day\n"
         "2026-03-02 09:31,b,buy,9,1,ioc\n"
         "2026-03-03 09:30,c,sell,9,1,gtc"
     )
-    refusal = replay(table)
-    assert "otherwise make it good till cancelled" in refusal.stderr
-    assert replay(table.replace("day", "gtc")).rows("trades") == []
-    assert "To replay every order as gtc, even an ioc order, pass" in refusal.stderr
-    assert replay(table, *advised_options(refusal)).rows("trades") == ["c b 9 1"]
+    assert advised_options(replay(table)) == ["--skip", "expiries"]
+    outcome = replay(table, "--skip", "expiries")
+    assert (outcome.rows("trades"), outcome.rows("asks")) == ([], ["c 9 1", "a 10 1"])
 
 
 def test_expiry_of_a_filled_or_cancelled_order_needs_no_option(replay: Replay) -> None:
@@ -817,6 +736,206 @@ def test_expiry_of_a_filled_or_cancelled_order_needs_no_option(replay: Replay) -
         "2026-03-03 09:30,d,new,buy,11,1,day,\n"
     )
     assert (outcome.rows("trades"), outcome.rows("bids")) == (["c a 10 1"], ["d 11 1"])
+
+
+# ---------------------------------------------------------------- unknown and declared columns
+
+
+def advised_command(outcome: Outcome) -> list[str]:
+    """Return the options of the one command line in a refusal."""
+    assert (outcome.status, outcome.reports) == (2, [])
+    (line,) = [line for line in outcome.stderr.splitlines() if line.startswith("    gossipbook")]
+    words = shlex.split(line)
+    assert words[:3] == ["gossipbook", "replay", "t.csv"]
+    return words[3:]
+
+
+@pytest.mark.parametrize(
+    ("heads", "first", "second"),
+    [
+        (
+            "time,delivery_start",
+            "2027-03-01T08:00Z,2027-03-01T14:00Z",
+            "2027-03-01T08:01Z,2027-03-01T19:00Z",
+        ),
+        ("slot", "2027-03-01 10:15", "2027-03-01 10:30"),
+        ("start_time", "10:15", "10:30"),
+        ("night", "2027-03-01", "2027-03-02"),
+        ("hour", "14", "19"),
+        ("product,area", "H14,DE-LU", "H14,FR"),
+        ("market,item", "Harbour,sword", "Harbour,shield"),
+        ("market,outcome", "btc-up-or-down,Up", "btc-up-or-down,Down"),
+        ("market,product", "Harbour,sword", "Harbour,shield"),
+        ("symbol,maturity", "TEA,Jan-27", "TEA,Feb-27"),
+        ("symbol,quality", "sword,", "sword,Masterpiece"),
+        ("item", "item-1", "item-2"),
+        ("item", "+", "*"),
+    ],
+)
+def test_two_goods_are_refused_until_the_advised_command_gives_each_a_book(
+    replay: Replay, heads: str, first: str, second: str
+) -> None:
+    table = f"side,price,qty,{heads}\nsell,40,5,{first}\nbuy,85,5,{second}"
+    outcome = replay(table, *advised_command(replay(table)))
+    assert (len(outcome.reports), outcome.rows("trades")) == (2, [])
+
+
+@pytest.mark.parametrize(
+    ("heads", "rows"),
+    [
+        ("oflags", 'fciq "post,fciq"'),
+        ("venue", "X X"),
+        ("stop price", "0 0"),
+        ("Bemerkung", "eilig -"),
+        ("", "0 1 2"),
+        ("time,timestamp", "9:30,9:30:02 9:30,9:30:01"),
+        ("amount", "10 10"),
+        ("price", "10 10"),
+        ("id,action,origClOrdID", "a,new, b,new,a"),
+    ],
+)
+def test_unknown_column_is_refused_whatever_its_cells(
+    replay: Replay, heads: str, rows: str
+) -> None:
+    refusal = replay(bids(heads, rows))
+    assert refusal.status == 2 and "t.csv:1: unknown columns could change" in refusal.stderr
+    assert len(replay(bids(heads, rows), *advised_options(refusal)).rows("bids")) == len(
+        rows.split()
+    )
+
+
+def test_one_refusal_lists_all_unknown_columns_and_repeats_the_given_options(
+    replay: Replay,
+) -> None:
+    table = bids("trader,ann's code,t,seq,a=b", "ann,7,1,1,x,yes")
+    given = ["--column", "t=time", "--ignore", "seq", "--skip", "fills", "--json"]
+    refusal = replay(table, *given)
+    listed = "\"ann's code\" with '7' in line 2, 'a=b' with 'x' in line 2, 9 (unnamed) with 'yes'"
+    assert listed in refusal.stderr and "a comma in a number such as 1,000" in refusal.stderr
+    declared = ["--column", "ann's code=symbol", "--column", "a=b=symbol", "--column", "9=symbol"]
+    assert advised_command(refusal) == given + declared
+    assert advised_options(refusal) == [
+        "--ignore",
+        "ann's code",
+        "--ignore",
+        "a=b",
+        "--ignore",
+        "9",
+    ]
+    assert replay(table, *given, *declared).reports[0]["table"]["symbol"] == "7 / x / yes"
+
+
+def test_documented_refusal_is_printed(replay: Replay) -> None:
+    page = (Path(__file__).parents[4] / "docs/guides/replaying.md").read_text("utf-8")
+    table, refusal = re.findall(r"(?s)```\w+\n(.*?)```", page.split("### Other columns")[1])[:2]
+    assert replay(table).stderr.endswith(refusal.replace("power.csv", "t.csv"))
+
+
+def test_every_documented_head_gives_its_field() -> None:
+    page = (Path(__file__).parents[4] / "docs/guides/replaying.md").read_text("utf-8")
+    rows = re.findall(r"(?m)^\| `(\w+)` \| (.*?) \|", page)
+    assert {field for field, _ in rows} == set(NAMES)
+    for field, heads in rows:
+        for head in re.findall(r"`(.*?)`", heads):
+            assert columns_named([head], NAMES[field]), head
+
+
+def test_table_with_only_declared_heads_is_replayed(replay: Replay) -> None:
+    table = (
+        "Aufträge\nZeit;Nr;Was;Seite;Kurs;Menge\n9:32;c;A;B;11;3\n9:31;a;C;;;1\n9:30;a;A;S;10,5;2"
+    )
+    assert "--column HEAD=price --column HEAD=quantity" in replay(table).stderr
+    fields = "Zeit=time", "2=id", "was=action", "Seite=side", "Kurs=price", "Menge=quantity"
+    outcome = replay(table, *(f"--column={field}" for field in fields))
+    assert outcome.rows("trades") == ["c a 10.5 1"]
+
+
+def test_declaration_overrules_a_known_or_harmless_head(replay: Replay) -> None:
+    table = "side,price,qty,date,note\nsell,10,1,2027-03-01,gtc\nbuy,10,1,2027-03-02,ioc"
+    outcome = replay(table, "--column", "date=symbol", "--column", "note=tif")
+    assert (outcome.rows("trades"), outcome.rows("bids")) == ([], [])
+
+
+def test_head_that_a_declaration_displaces_is_unknown(replay: Replay) -> None:
+    table = "side,price,qty,cap\nbuy,9,1,10"
+    assert "'price' with '9'" in replay(table, "--column", "cap=price").stderr
+    assert replay(table, "--column=cap=price", "--ignore=price").rows("bids") == ["line 2 10 1"]
+
+
+@pytest.mark.parametrize(
+    ("text", "columns", "error"),
+    [
+        (bids("x,y", "1,2"), "x", "invalid --column 'x'"),
+        (bids("x,y", "1,2"), "x=colour", "then = and one of symbol, side"),
+        (bids("x,y", "1,2"), "z=symbol", "there is no column 'z'"),
+        (bids("x,y", "1,2"), "x=time y=time", "gives 'x' and 'y' the field time"),
+        (bids("x,y", "1,2"), "x=symbol x=time", "gives 'x' two fields"),
+        ("buy,10,1\nsell,10,1", "1=side 2=price 3=quantity", "begin the table with a header"),
+        (MESSAGES, "1=time", "--column is for tables of orders"),
+    ],
+)
+def test_invalid_declaration_is_refused(
+    replay: Replay, text: str, columns: str, error: str
+) -> None:
+    outcome = replay(text, *(f"--column={column}" for column in columns.split()))
+    assert outcome.status == 2 and error in outcome.stderr
+
+
+def test_cancel_gives_all_parts_of_its_symbol_or_none(replay: Replay) -> None:
+    table = bids("id,action,market,item", "a,new,Dock,axe b,new,Dock,bow a,cancel,{}")
+    for cells in ("Dock,axe", ","):
+        assert replay(table.format(cells), "--column=item=symbol").rows("bids") == ["b 10 1"]
+    refusal = replay(table.format("Dock,"), "--column=item=symbol")
+    assert "t.csv:4: column 'item': an empty cell leaves in doubt" in refusal.stderr
+
+
+def test_empty_cell_of_a_declared_symbol_is_not_taken_for_the_only_other(replay: Replay) -> None:
+    outcome = replay(bids("quality", "Masterpiece ,"), "--column", "quality=symbol")
+    assert "t.csv:3: column 'quality': an empty cell is not a symbol" in outcome.stderr
+
+
+FUTURES = "sym,time,id,action,side,price,qty,tif,{}\nTEA,2027-01-04 09:30,a,new,sell,10,1,{}\n{}"
+JUNE_BID = "TEA,2027-01-04 09:32,b,new,buy,10,1,gtc,2027-06-18"
+
+
+@pytest.mark.parametrize("head", ["expiry", "Expiration Date"])
+@pytest.mark.parametrize("offer", ["gtc,2027-03-19", "gtd,2027-03-19", "gtc,"])
+def test_trade_across_two_expiries_needs_a_declaration(
+    replay: Replay, head: str, offer: str
+) -> None:
+    table = FUTURES.format(head, offer, JUNE_BID)
+    for options in ([], ["--skip", "expiries"]):
+        refusal = replay(table, *options)
+        assert (refusal.status, refusal.reports) == (2, [])
+        assert f"t.csv:3: column {head!r}: '2027-06-18' would trade with" in refusal.stderr
+    assert replay(table, "--column", f"{head}=symbol").rows("trades") == []
+    assert replay(table, "--column", f"{head}=expiry").rows("trades") == ["b a 10 1"]
+
+
+@pytest.mark.parametrize(
+    ("head", "offer", "bid", "trades"),
+    [
+        ("expiry", "gtc,2027-06-18", JUNE_BID, ["b a 10 1"]),
+        ("expiry", "gtc,2027-03-19", JUNE_BID.replace("buy,10", "buy,9"), []),
+        ("expiry", "gtd,2027-03-19", JUNE_BID.removesuffix("2027-06-18"), ["b a 10 1"]),
+        ("valid until", "gtc,2027-03-19", JUNE_BID, ["b a 10 1"]),
+    ],
+)
+def test_expiry_that_cannot_join_two_contracts_needs_no_option(
+    replay: Replay, head: str, offer: str, bid: str, trades: list[str]
+) -> None:
+    assert replay(FUTURES.format(head, offer, bid)).rows("trades") == trades
+
+
+def test_rejected_reuse_of_an_id_does_not_change_the_contract_of_its_order(replay: Replay) -> None:
+    reuse = "TEA,2027-01-04 09:31,a,new,sell,10,1,gtc,2027-06-18"
+    outcome = replay(FUTURES.format("expiry", "gtc,2027-03-19", f"{reuse}\n{JUNE_BID}"))
+    assert "would trade with '2027-03-19' in line 2" in outcome.stderr
+
+
+def test_expiry_that_is_no_time_is_offered_as_a_symbol_first(replay: Replay) -> None:
+    refusal = replay("side,price,qty,expiry\nsell,10,1,MAR27\nbuy,10,1,JUN27").stderr
+    assert 0 < refusal.find("--column expiry=symbol") < refusal.find("--skip expiries")
 
 
 # ---------------------------------------------------------------- times
@@ -844,7 +963,7 @@ RELATIVE_TIMES = [
     [
         *RELATIVE_TIMES,
         "ts|1772443800000000001|1772443800000000002|1772443800000000003",
-        "exchange_timestamp_ns|1772443800000000001|1772443800000000002|1772443800000000003",
+        "timestamp_ns|1772443800000000001|1772443800000000002|1772443800000000003",
         "time|2026-03-02T10:30+01:00|2026-03-02 09:31Z|2026-03-02T04:32:00-05:00",
         "time|2026-10-25T02:01Z|2026-10-25T02:40Z|2026-10-25T02:59Z",
         "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
@@ -871,10 +990,15 @@ def test_equal_times_keep_the_direction_of_the_file(replay: Replay) -> None:
         assert replay("\n".join([head, *lines])).rows("trades") == ["C A 10 5"]
 
 
-def test_times_may_begin_anew_with_each_symbol(replay: Replay) -> None:
-    head, *rows = timed("time", "9:30", "9:31", "9:32")
-    lines = [f"{row};{symbol}" for symbol in ("TEA", "JAM") for row in rows]
-    assert replay("\n".join([f"{head};symbol", *lines])).rows("trades") == ["C A 10 5"] * 2
+def test_times_that_begin_anew_with_each_symbol_need_a_date(replay: Replay) -> None:
+    for date, trades in [("2026-03-02 ", ["C A 10 5"] * 2), ("", None)]:
+        head, *rows = timed("time", *(f"{date}09:3{minute}" for minute in range(3)))
+        lines = [f"{row};{symbol}" for symbol in ("TEA", "JAM") for row in rows]
+        outcome = replay("\n".join([f"{head};symbol", *lines]))
+        if trades:
+            assert outcome.rows("trades") == trades
+        else:
+            assert outcome.status == 2 and "may belong to another day" in outcome.stderr
 
 
 def test_equal_times_of_each_symbol_are_reversed_with_the_file(replay: Replay) -> None:
@@ -885,7 +1009,9 @@ def test_equal_times_of_each_symbol_are_reversed_with_the_file(replay: Replay) -
 def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> None:
     head = "id,action,side,price,qty,created_at"
     rows = ["a,new,sell,10,5,9:01", "b,new,buy,10,2,9:02", "a,cancel,,,,9:01"]
-    assert replay("\n".join([head, *rows])).rows("trades") == ["b a 10 2"]
+    assert "column 'created_at': '9:01'" in replay("\n".join([head, *rows])).stderr
+    outcome = replay("\n".join([head, *rows]), "--ignore", "created_at")
+    assert outcome.rows("trades") == ["b a 10 2"]
     updated = [f"{row},9:0{time}" for time, row in enumerate(rows, 1)]
     assert replay("\n".join([f"{head},updated_at", *updated[::-1]])).rows("trades") == ["b a 10 2"]
 
@@ -897,14 +1023,13 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
         ("time|9:30|2026-03-02 9:31|9:32", "3: column 'time': '2026-03-02 9:31' is not a time"),
         ("time|5|9:31|7", "3: column 'time': '9:31' is not a time"),
         ("time|9:32||9:30", "3: column 'time': an empty cell is not the time of this row"),
-        ("updated_at|3|2|1", "2: column 'updated_at': '3' is not the time of this row"),
+        ("updated_at|3|2|1", "2: column 'updated_at': '3' may not be the time of this row"),
         ("date|02/03/2026|03/02/2026|04/04/2026", "3: column 'date': '03/02/2026' may begin"),
         ("date|26-02-26|26-02-27|26-03-02", "4: column 'date': '26-03-02' may begin with the year"),
         ("date|25-11-15|25-12-15|26-01-15", "4: column 'date': '26-01-15' may begin with the year"),
-        ("Datum;Zeit|2.3.26;16:00|3.3.26;11:00|4.3.26;9:30", "4: column 'Datum': '4.3.26' may"),
         ("time|23:59|23:59:30|00:01", "4: column 'time': '00:01' may belong to another day"),
         ("time|15:00|16:00|09:30", "4: column 'time': '09:30' may belong to another day"),
-        ("round;time|1;5|1;40|2;9", "4: column 'time': '9' may belong to another day, round"),
+        ("time|5|40|9", "4: column 'time': '9' may belong to another day, round"),
         ("date;time|2026-03-02;12:58|2026-03-02;12:59|2026-03-02;1:01", "4: column 'time': '1:01'"),
         ("date;time|2026-03-02;12:58|2026-03-02;12:59|2026-03-02;01:01", "4: column 'time': '01:0"),
         ("time|2026-10-25 02:40|2026-10-25 02:59|2026-10-25 02:01", "4: column 'time': '2026-10-"),
@@ -924,13 +1049,11 @@ def test_one_step_back_does_not_reverse_rows_with_equal_times(replay: Replay) ->
     assert outcome.status == 2 and "oldest or newest first; sort the file" in outcome.stderr
 
 
-@pytest.mark.parametrize("head", ["epoch", "created", "t"])
 @pytest.mark.parametrize("unit", ["", ".5", "000", "000000000"])
-def test_falling_times_since_1970_are_followed_under_any_name(
-    replay: Replay, head: str, unit: str
-) -> None:
-    top, *rows = timed(head, *(f"177244380{second}{unit}" for second in range(3)))
-    assert replay("\n".join([top, *rows[::-1]])).rows("trades") == ["C A 10 5"]
+def test_falling_times_since_1970_are_followed_in_any_unit(replay: Replay, unit: str) -> None:
+    top, *rows = timed("epoch", *(f"177244380{second}{unit}" for second in range(3)))
+    outcome = replay("\n".join([top, *rows[::-1]]), "--column", "epoch=time")
+    assert outcome.rows("trades") == ["C A 10 5"]
 
 
 def test_row_without_a_time_keeps_its_place_in_a_sorted_file(replay: Replay) -> None:
