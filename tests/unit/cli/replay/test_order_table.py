@@ -528,6 +528,15 @@ def test_cases_may_have_comments(replay: Replay) -> None:
     assert (outcome.status, outcome.reports[0]["case"]) == (0, "x")
 
 
+@pytest.mark.parametrize("first", ["// priority by price", "```json", "My cases"])
+def test_cases_below_other_text_are_refused_at_that_text(replay: Replay, first: str) -> None:
+    outcome = replay(f'# mine\n{first}\n{{"name": "x", "op": "case"}}\n{{"op": "expect"}}')
+    assert outcome.status == 2
+    assert (
+        f"t.csv:2: {first!r} is not JSON, but line 3 belongs to a matching case" in outcome.stderr
+    )
+
+
 SAMPLES = [
     (
         "id,symbol,action,side,type,tif,price,qty\na,X,new,buy,limit,gtc,10.5,2\n"
