@@ -32,13 +32,14 @@ async def main(name: str, address: str, others: list[str]) -> None:
 async def show_market(peer: gb.Peer) -> None:
     shown = None
     while True:
-        if peer.root != shown:
-            shown = peer.root
-            print(f"\n{peer.book('TEA')}")
+        book, root = peer.book("TEA"), peer.root
+        if (book, root) != shown:  # an expiry changes the book, but not the root
+            shown = book, root
+            print(f"\n{book}")
             # A late order can change past fills, so read them anew each time.
             for fill in peer.fills("TEA", last=10):
                 print(f"my fill: {fill.side} {fill.quantity} at {fill.price}")
-            print(f"root {shown.hex()[:8]}", flush=True)
+            print(f"root {root.hex()[:8]}", flush=True)
         await trio.sleep(0.2)
 
 

@@ -6,8 +6,10 @@ import re
 import runpy
 import socket
 import sys
+from datetime import timedelta
 
 import pytest
+import trio
 from support.plain_market import Terminals, addresses_of_the_guide, with_free_ports
 from support.programs import ROOT, run_python
 from support.prompts import dialogues_in, expect, prompts_of
@@ -128,6 +130,21 @@ async def test_mistyped_line_is_explained_and_the_next_one_runs(line, answer, mo
         await program["read_commands"](peer)
         assert [order.side for order in peer.orders()] == ["sell"]
     assert answer in capsys.readouterr().out
+
+
+@virtual_time
+@pytest.mark.parametrize(
+    ("example", "display"), [("typed_market", "show_market"), ("plain_market", "show_book")]
+)
+async def test_display_drops_a_quote_when_it_expires(example, display, capsys):
+    show = runpy.run_path(str(ROOT / f"examples/{example}.py"))[display]
+    quote = gb.LimitOrder("TEA", "sell", price=777, quantity=1, expires=timedelta(seconds=2))
+    async with gb.open_peers(gb.Genesis("exchange", [gb.Market("TEA")]), 1) as (peer,):
+        await peer.submit(quote)
+        with trio.move_on_after(3):
+            await show(peer)
+    views = capsys.readouterr().out.strip().split("\n\n")
+    assert ["777" in view.partition("root")[0] for view in views] == [True, False]
 
 
 @pytest.mark.long
