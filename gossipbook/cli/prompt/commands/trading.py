@@ -2,6 +2,7 @@
 
 from datetime import timedelta
 from inspect import cleandoc
+from itertools import pairwise
 from typing import Any
 
 import click
@@ -33,6 +34,10 @@ from gossipbook.services.json_fields import Fields
 TRADES_SEARCHED = 10_000  # recent trades to search for the fills of a new command
 TYPE = click.Choice([*list(BY_NAME)[1:], "gtc"])  # gtc is the default, so it comes last
 MARKET_ORDER = click.Choice(["market"])
+SPARE_WORD_REMEDIES = {
+    "--ref": 'a reference with spaces needs double quotes: ref "two words"',
+    "--in": "a symbol has no spaces",
+}
 
 with_expiry = click.option(
     "--for",
@@ -46,7 +51,29 @@ with_id = click.option(
 )
 
 
-@click.command(cls=Command)
+class OrderCommand(Command):
+    """`buy` or `sell`. Click would take the second word of a reference for the order's type."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:  # as for completion
+            _refuse_spare_word(args)
+        return super().parse_args(ctx, args)
+
+
+def _refuse_spare_word(words: list[str]) -> None:
+    """Raise if an option's value is followed by a word that is no amount, price or type."""
+    option, argument_count = None, 0
+    for before, word in pairwise(["", *words]):
+        if before.startswith("--"):
+            option = before.lower()
+        elif not word.startswith("--"):
+            argument_count += 1
+            if option and argument_count > 2 and word.lower() not in TYPE.choices:
+                remedy = SPARE_WORD_REMEDIES.get(option, f"`{option[2:]}` takes one word")
+                raise gb.UsageError(f"{word[:60]!r} is a spare word; {remedy}")
+
+
+@click.command(cls=OrderCommand)
 @click.argument("amount", callback=converter(read_number))
 @click.argument("price", metavar="PRICE|market", shell_complete=MARKET_ORDER.shell_complete)
 @click.argument("kind", type=TYPE, required=False, shell_complete=offer_optional)

@@ -25,6 +25,11 @@ pytestmark = virtual_time
         ("buy 1 market ioc", "a market order takes no ioc"),
         ('buy 1 2 ref "a in eth-usd', 'ref "a is not quoted properly; write one word, or'),
         ('buy 1 2 ref "\\n"', "without control characters"),
+        ("buy 1 2 ref locker 9", "'9' is a spare word; a reference with spaces needs double"),
+        ("sell 1 2 ioc ref 'north gate'", 'needs double quotes: ref "two words"'),
+        ("buy in BTC-USD 1 2 ref old post office", "'office' is a spare word; a reference"),
+        ("buy 1 2 ref job in BTC USD", "'USD' is a spare word; a symbol has no spaces"),
+        ("buy 1 2 for 10 m", "'m' is a spare word; `for` takes one word"),
         ("cancel", "Missing argument 'ID...|all'"),
         ("cancel x", "you have no order #x; `orders all` lists"),
         ("cancel all 1 in BTC-USD", "write `in` only after `cancel all`"),
@@ -56,6 +61,13 @@ async def test_invalid_line_is_refused_with_remedy(line: str, message: str) -> N
             await alice.do(line)
         assert message in str(caught.value)
         assert alice.peer.entry_count == 1
+
+
+@pytest.mark.parametrize("line", ["buy 1 2 ref job post", "buy ref job 1 2", "buy 1 ref job 2 gtc"])
+async def test_arguments_of_an_order_may_follow_its_options(line: str) -> None:
+    async with desk(ALICE) as alice:
+        await alice.do(line)
+        assert [(order.price, order.ref) for order in alice.peer.orders()] == [(2, "job")]
 
 
 # ------------------------------------------------------------------ completion
