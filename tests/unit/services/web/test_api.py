@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import socket
 import stat
@@ -76,10 +77,10 @@ class Site:
 
 
 @asynccontextmanager
-async def served_peer(**options: Any) -> AsyncIterator[Site]:
+async def served_peer(genesis: gb.Genesis = WITNESSED, **options: Any) -> AsyncIterator[Site]:
     with trio.fail_after(60):
         async with (
-            gb.open_peers(WITNESSED, 1, witnesses=1, **options) as (peer,),
+            gb.open_peers(genesis, 1, witnesses=1, **options) as (peer,),
             web.serve(peer, port=0, token="secret") as link,
         ):
             address, token = link.split("/#token=")
@@ -546,6 +547,9 @@ async def test_idle_connections_over_the_limit_do_not_lock_out_other_clients(
 # ---------------------------------------------------------------- the examples
 
 EXPECTED_OUTPUT = ["the order is open", "the best bid is 7", "and it is final"]
+ITEMS = gb.Genesis("web", [gb.Market("ITEM/*", family=True)])
+ODD_SYMBOL = 'ITEM/a+b#1&c=%41"\\n$d'
+"""Has the characters that are special in a URL, in JSON or in a shell."""
 
 
 @pytest.mark.long
@@ -555,9 +559,9 @@ async def test_example_clients_place_an_order_and_follow_it(program: str) -> Non
     runner = sys.executable if program.endswith(".py") else shutil.which("node")
     if runner is None:
         pytest.skip("needs node")
-    async with served_peer() as site:
+    async with served_peer(ITEMS) as site:
         command = [runner, str(WEB_EXAMPLES / program), f"http://127.0.0.1:{site.port}"]
-        ended = await trio.run_process([*command, "secret", "ONE", "7"], capture_stdout=True)
+        ended = await trio.run_process([*command, "secret", ODD_SYMBOL, "7"], capture_stdout=True)
     assert ended.stdout.decode().splitlines() == EXPECTED_OUTPUT
 
 
@@ -565,14 +569,15 @@ async def test_example_clients_place_an_order_and_follow_it(program: str) -> Non
 async def test_curl_places_an_order_and_follows_the_market() -> None:
     if shutil.which("curl") is None:
         pytest.skip("needs curl")
-    async with served_peer() as site, trio.open_nursery() as nursery:
+    async with served_peer(ITEMS) as site, trio.open_nursery() as nursery:
         command = ["sh", str(WEB_EXAMPLES / "client.sh"), f"http://127.0.0.1:{site.port}"]
-        command += ["secret", "ONE", "7"]
+        command += ["secret", ODD_SYMBOL, "7"]
         start = partial(trio.run_process, command, stdout=subprocess.PIPE, check=False)
         process = await nursery.start(start)
         text = b""
-        while b'"snapshot"' not in text:
+        while not (snapshot := re.search(rb'data: (.*"snapshot".*)\n', text)):
             text += await process.stdout.receive_some()
         nursery.cancel_scope.cancel()
     placed = json.loads(text.splitlines()[0])
     assert (placed["state"], placed["final"]) == ("open", True)
+    assert placed["market"] == json.loads(snapshot[1])["market"] == ODD_SYMBOL
