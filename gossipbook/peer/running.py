@@ -24,6 +24,7 @@ class Run:
     def __init__(self, peer: Peer, store: Store, opened: OpenStore) -> None:
         self._peer = peer
         self._driver = peer._driver
+        self._driver.log.read_names = lambda: peer.all_names
         self._store = store
         self._opened = opened
         self._store_has_tasks = not abilities_of(store).needs_no_tasks

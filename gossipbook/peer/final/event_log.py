@@ -99,7 +99,8 @@ class FinalLog(EventLog):
 
     @override
     def _describe_fork(self, event: ForkProven) -> str:
-        return event.tell_author(short) if event.proof.key == self._own_id else str(event)
+        tell = event.tell_author if event.proof.key == self._own_id else event.tell
+        return tell(self._label)
 
     @override
     def warning(self, warn: Warn) -> None:
@@ -117,7 +118,7 @@ class FinalLog(EventLog):
         if self.problems.record(problem, now_s, persists=lambda: watch.is_reported(author)):
             self.peer_line(
                 event,
-                watch.describe(event, short),
+                watch.describe(event, self._label),
                 peer=short(author),
                 throttled=event.throttled,
                 delayed=[*map(short, watch.delayed)],

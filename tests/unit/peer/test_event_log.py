@@ -50,6 +50,21 @@ def messages(records: list[logging.LogRecord]) -> list[str]:
     return [record.getMessage() for record in records]
 
 
+@pytest.mark.parametrize(
+    ("name", "shown"), [(None, "{}"), ("Bob Ng", "Bob Ng ({})"), ("bob ({})", "bob ({})")]
+)
+def test_line_about_an_event_has_the_name_and_the_digits_of_a_key(
+    name: str | None, shown: str, lines: pytest.LogCaptureFixture
+) -> None:
+    log, label = FinalLog(ALICE, finality=None), shown.format(short(BOB))
+    log.read_names = lambda: {BOB: name.format(short(BOB))} if name else {}
+    log.event(PeerUp(BOB), None, 0.0)
+    log.event(gb.FinalityStalled(2, 2, (gb.WitnessStatus(BOB, "disk"),), "faults"), None, 0.0)
+    linked, stalled = lines.messages
+    assert linked == f"{label} is linked"
+    assert f"; {label} cannot write its votes" in stalled
+
+
 # ------------------------------------------------------------------ real peers
 
 
