@@ -16,8 +16,10 @@ from gossipbook.gossip.framework.component import Context
 from gossipbook.gossip.framework.witness_events import (
     FinalityResumed,
     FinalityStalled,
+    TimeGap,
     WitnessStatus,
     can_recover,
+    with_time_gaps,
 )
 from gossipbook.gossip.interface import StallCause
 from gossipbook.identity import PeerId
@@ -41,25 +43,23 @@ class Evidence(NamedTuple):
     """
     round_trip_us: int = 0
     """The round-trip time to the slowest witness that a quorum needs."""
-    mistimed: Collection[PeerId] = ()
-    """The witnesses whose time seems to differ from the others'. A delay can look the same."""
+    time_gaps: tuple[TimeGap, ...] = ()
+    """These blame no witness, since a slow disk makes a proposal look like one of a slow clock."""
 
 
 def diagnose(evidence: Evidence) -> FinalityStalled:
     """Return a ``FinalityStalled`` event with the most likely cause."""
     cause = _cause(evidence)
     if cause == "unknown":
-        evidence = _blame_mistimed(evidence)
-        cause = _cause(evidence)
-    if cause == "unknown":
         evidence = _assume_silent_offline(evidence)
         cause = _cause(evidence)
     if cause == "unknown" and _is_search_the_cause(evidence):
         cause = "unreachable"
     round_trip_s = evidence.round_trip_us / 1e6 if cause == "slow" else None
-    return FinalityStalled(
+    stall = FinalityStalled(
         evidence.present, evidence.needed, evidence.witnesses, cause, round_trip_s
     )
+    return with_time_gaps(stall, evidence.time_gaps) if cause == "unknown" else stall
 
 
 def _cause(evidence: Evidence) -> StallCause:
@@ -80,16 +80,6 @@ def _cause(evidence: Evidence) -> StallCause:
     if evidence.is_behind:  # only a claim, so it hides none of the above
         return "behind"
     return "slow" if evidence.round_trip_us >= SLOW_US else "unknown"
-
-
-def _blame_mistimed(evidence: Evidence) -> Evidence:
-    witnesses = [
-        replace(witness, problem="clock")
-        if witness.problem is None and witness.peer_id in evidence.mistimed
-        else witness
-        for witness in evidence.witnesses
-    ]
-    return evidence._replace(witnesses=tuple(witnesses))
 
 
 def _assume_silent_offline(evidence: Evidence) -> Evidence:

@@ -20,7 +20,7 @@ from gossipbook.finality.sync.state_sync import StateSync
 from gossipbook.genesis import time_at
 from gossipbook.gossip.components import Gossip
 from gossipbook.gossip.framework.component import Context
-from gossipbook.gossip.framework.witness_events import FinalityStalled, WitnessStatus
+from gossipbook.gossip.framework.witness_events import FinalityStalled, TimeGap, WitnessStatus
 from gossipbook.gossip.interface import Absence, WitnessProblem
 from gossipbook.gossip.overlay.link import Link
 from gossipbook.gossip.overlay.status_flags import StatusFlag
@@ -215,13 +215,15 @@ class WitnessMonitor(FinalityComponent):
         if link.peer_id in self._witnesses:
             self._lead_ms[link.peer_id] = time_ms - self._outbox.local_ms
 
-    def _mistimed(self) -> list[PeerId]:
-        """Return the witnesses whose proposals have another time than ours. Include this one if
-        its time has stepped back behind the entries that wait.
+    def _time_gaps(self) -> tuple[TimeGap, ...]:
+        """Return the proposals that were dated too far from our time. At a witness, include the
+        entries that wait, if its time has stepped back behind them.
         """
-        own_lead_ms = (self._replica.oldest_unsealed_ms() or 0) - self._outbox.local_ms
-        leads_ms = self._lead_ms | {self._own_id: max(0, own_lead_ms)}
-        return [key for key in leads_ms if abs(leads_ms[key]) > MAX_CLOCK_ERROR_MS]
+        gaps = [TimeGap(key, lead_ms) for key, lead_ms in sorted(self._lead_ms.items())]
+        if self._own_id in self._witnesses:
+            lead_ms = (self._replica.oldest_unsealed_ms() or 0) - self._outbox.local_ms
+            gaps.append(TimeGap(None, max(0, lead_ms)))
+        return tuple(gap for gap in gaps if abs(gap.lead_ms) > MAX_CLOCK_ERROR_MS)
 
     @property
     def lacks_quorum(self) -> bool:
@@ -270,7 +272,7 @@ class WitnessMonitor(FinalityComponent):
             is_behind=is_proven or 2 * len(ahead) > len(links),
             seeking=[*filter(self._is_seeking, unlinked)],
             round_trip_us=self._round_trip_us(witness_links or [*links], self._quorum - own_votes),
-            mistimed=self._mistimed(),
+            time_gaps=self._time_gaps(),
         )
         return diagnose(evidence)
 

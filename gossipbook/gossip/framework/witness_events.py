@@ -4,8 +4,9 @@ A peer without witnesses emits only those of ``events.py``, and does not import 
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
+from typing import NamedTuple
 
 from gossipbook.genesis import HALTED, Genesis, Market
 from gossipbook.gossip.framework.events import (
@@ -20,6 +21,7 @@ from gossipbook.gossip.framework.events import (
     LogsOverlap,
     PeerDown,
     PeerUp,
+    describe_offset,
 )
 from gossipbook.gossip.interface import Absence, StallCause, WitnessProblem
 from gossipbook.identity import PeerId, short
@@ -33,7 +35,7 @@ _NAMED_MARKETS = 4  # for each kind of change, so that the text fits into two li
 _PROBLEMS: dict[WitnessProblem, str] = {
     "lost votes": "has lost the record of its votes: its store is empty or an old copy",
     "disk": "cannot write its votes: its disk is full or failing",
-    "clock": "has a wrong clock",
+    "clock": "has a clock that is too far from the other peers' to be corrected",
     "unconfirmed": "waits for another peer to confirm its log",
     "last word": "has given its last word, and never votes again",
     "new store": "has a new store, and does not vote until enough others are linked to it",
@@ -179,6 +181,25 @@ _REMEDIES: dict[StallCause, str] = {
     "overloaded",
 }
 
+_TIME_GAP_REMEDY = (
+    "Run `health` at each witness, and check its disk, its load and its clock (NTP): either a "
+    "witness is slow, or the clocks differ"
+)
+
+
+class TimeGap(NamedTuple):
+    """A date that is too far from this peer's time for a vote."""
+
+    proposer: PeerId | None
+    """The witness whose proposal had that date; None for the oldest entry that awaits a seal."""
+    lead_ms: int
+
+    def tell(self, name_of: Callable[[PeerId], str]) -> str:
+        gap = f"{describe_offset(1_000 * self.lead_ms)} this peer's time"
+        if self.proposer is None:
+            return f"the orders that wait are dated {gap}"
+        return f"a proposal of {name_of(self.proposer)} arrived with a date {gap}"
+
 
 @dataclass(frozen=True, slots=True)
 class FinalityStalled(DescribedEvent):
@@ -201,6 +222,7 @@ class FinalityStalled(DescribedEvent):
     witnesses: tuple[WitnessStatus, ...] = ()
     cause: StallCause = "unknown"
     round_trip_s: float | None = None
+    _time_gaps: tuple[TimeGap, ...] = field(default=(), init=False, repr=False, compare=False)
 
     @property
     def can_recover(self) -> bool:
@@ -229,7 +251,9 @@ class FinalityStalled(DescribedEvent):
         """The advice for an operator, as a sentence."""
         if is_host_away(self):
             return self._advice_on_host("the host")
-        remedy = _REMEDIES[self.cause] if self.can_recover else LAST_RESORT
+        remedy = _TIME_GAP_REMEDY if self._time_gaps else _REMEDIES[self.cause]
+        if not self.can_recover:
+            remedy = LAST_RESORT
         if may_be_late_first_start(self):
             return f"{remedy}. {LATE_FIRST_START}"
         problems = {witness.problem for witness in self.witnesses}
@@ -256,7 +280,19 @@ class FinalityStalled(DescribedEvent):
                 text += f"; {name_of(witness.peer_id)} {witness.problem_in_words}"
             elif witness.lacks_quorum and self.cause == "unreachable":
                 text += f"; {name_of(witness.peer_id)} is linked to too few witnesses"
-        return f"{text}. {self.remedy}"
+        return f"{'; '.join([text, *describe_time_gaps(self, name_of)])}. {self.remedy}"
+
+
+def with_time_gaps(stall: FinalityStalled, gaps: tuple[TimeGap, ...]) -> FinalityStalled:
+    """Return the event with a text that states these measurements."""
+    event = replace(stall)
+    object.__setattr__(event, "_time_gaps", gaps)
+    return event
+
+
+def describe_time_gaps(stall: FinalityStalled, name_of: Callable[[PeerId], str]) -> list[str]:
+    """Return a clause for each measurement that may explain a stall of unknown cause."""
+    return [gap.tell(name_of) for gap in stall._time_gaps]
 
 
 def is_host_away(stall: FinalityStalled) -> bool:

@@ -1,5 +1,7 @@
 """Stall diagnosis: witnesses and other members report the cause of a stall and its remedy."""
 
+import re
+
 import pytest
 import trio
 from support.absent_host import group
@@ -10,7 +12,9 @@ from support.trio_peers import drain_events, until
 from support.virtual_time import virtual_time
 
 import gossipbook as gb
+from gossipbook import testing
 from gossipbook.finality.consensus.stalls import Evidence, StallReports, diagnose
+from gossipbook.gossip.framework.witness_events import TimeGap
 from gossipbook.services.health import problems
 
 WITNESSES = ["server", *HOMES]
@@ -309,3 +313,37 @@ def test_sole_witness_seals_soon_after_her_slow_clock_is_set_right():
     cluster.set_clock_offset(0, 0)
     cluster.run_for(2)
     assert cluster.peers[0].finality.complete
+
+
+@pytest.mark.parametrize(
+    ("proposer", "lead_ms", "measured"),
+    [
+        (1, -2_300, "a proposal of ben arrived with a date 2.3 s behind this peer's time"),
+        (1, 5_000, "a proposal of ben arrived with a date 5.0 s ahead of this peer's time"),
+        (None, 5_000, "the orders that wait are dated 5.0 s ahead of this peer's time"),
+    ],
+)
+def test_time_gap_is_stated_as_measured_and_blames_no_witness(proposer, lead_ms, measured):
+    names = {key_of(name).peer_id: name for name in ("ann", "ben")}
+    witnesses = tuple(map(gb.WitnessStatus, names))
+    gap = TimeGap(None if proposer is None else witnesses[proposer].peer_id, lead_ms)
+    stall = diagnose(Evidence(witnesses, needed=2, present=2, time_gaps=(gap,)))
+    assert (stall.cause, stall.witnesses) == ("unknown", witnesses)
+    assert f"; {measured}. Run `health`" in stall.tell(names.get)
+    assert str(stall).endswith("either a witness is slow, or the clocks differ")
+
+
+@pytest.mark.long
+@virtual_time
+async def test_witnesses_with_slow_disks_are_named_and_not_said_to_have_wrong_clocks(caplog):
+    genesis = gb.Genesis("street", [gb.Market("ONE")])
+    async with testing.open_cluster(genesis, 4, witnesses=4, store_delay=(0.001, 2)) as cluster:
+        keys = [peer.peer_id for peer in cluster.peers]
+        for peer in cluster.peers:
+            peer.names.update(zip(keys, ["ann", "ben", "cat", "dan"], strict=True))
+        for _ in range(10):
+            await cluster.peers[0].submit(limit(), retry=True)
+            await trio.sleep(4)
+    stalls = [record for record in caplog.records if "no trade becomes final" in record.message]
+    assert not any("clock" in record.problems.values() for record in stalls)
+    assert re.search(r"a proposal of (ann|ben|cat|dan) \(\w{8}\) arrived with a date", caplog.text)

@@ -158,7 +158,7 @@ def test_outvoted_sole_witness_seals_nothing_until_its_clock_is_set(by_s):
     receipt = cluster.submit(1, limit())
     cluster.run_for(35)  # after which the order is due even by the slow clock
     assert host.replica.sealed.number == before
-    assert "has a wrong clock" in str(events_of(cluster, 1, gb.FinalityStalled)[-1])
+    assert "has a clock that is too far" in str(events_of(cluster, 1, gb.FinalityStalled)[-1])
     host.clock_offset_us = 0
     cluster.run_for(5)
     assert host.is_final(receipt)
