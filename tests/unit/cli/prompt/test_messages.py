@@ -13,6 +13,7 @@ import gossipbook as gb
 from gossipbook.cli.app import gossipbook
 from gossipbook.cli.prompt.commands import prompt
 from gossipbook.cli.prompt.members import describe_stall, summarize_stall
+from gossipbook.gossip.framework.witness_events import TimeGap, with_time_gaps
 
 PACKAGE = Path(gb.__file__).parent
 SOURCES = (
@@ -93,3 +94,14 @@ async def test_members_has_the_remedy_that_a_stall_notification_omits(
         monkeypatch.setattr(gb.Peer, "stall", stall)
         assert "restart it once with --alone" in describe_stall(alice.peer)[-1].text
         monkeypatch.undo()
+
+
+@virtual_time
+async def test_members_states_the_time_gap_of_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
+    stall = with_time_gaps(gb.FinalityStalled(2, 2), (TimeGap(BOB.peer_id, -2_300),))
+    async with desk(ALICE) as alice:
+        monkeypatch.setattr(gb.Peer, "stall", stall)
+        _, gap, remedy = describe_stall(alice.peer)
+        monkeypatch.undo()
+    assert gap.text == "a proposal of bob arrived with a date 2.3 s behind this peer's time"
+    assert "its disk, its load and its clock" in remedy.text
