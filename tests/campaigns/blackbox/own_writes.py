@@ -3,6 +3,7 @@
 from campaigns.blackbox.history import History, require
 
 import gossipbook as gb
+from gossipbook.peer.inspection import held_orders
 
 RULE = "a peer reads its own writes"
 
@@ -15,7 +16,7 @@ def check_order_is_read(
     order = peer.order(order_id)
     require(order is not None, RULE, f"order() does not know {order_id}")
     if order.state == "open":
-        require(order in peer.orders(), RULE, f"orders() lacks {order}")
+        require(order in held_orders(peer), RULE, f"orders() lacks {order}")
         bids, asks = peer.depth(order_id.market, levels=1_000)
         levels = bids if order.side == "buy" else asks
         shown = sum(level.quantity for level in levels if level.price == order.price)
@@ -39,7 +40,7 @@ def check_cancels_are_read(peer: gb.Peer, receipts: list[gb.Receipt]) -> None:
     # A patient market rejects cancels after its close.
     may_stay = {m.symbol for m in peer.genesis.markets if m.patient and not m.is_open(peer.now())}
     cancelled = {order_id for order_id in cancelled if order_id.market not in may_stay}
-    left = [order for order in peer.orders() if order.order_id in cancelled]
+    left = [order for order in held_orders(peer) if order.order_id in cancelled]
     require(not left, RULE, f"cancel_orders() has left {left}")
 
 

@@ -12,6 +12,7 @@ from campaigns.blackbox.reference import funded_symbols
 import gossipbook as gb
 from gossipbook.genesis import time_at
 from gossipbook.market_data import Positions
+from gossipbook.peer.core.certainty import lacks_history
 from gossipbook.peer.inspection import key_position
 from gossipbook.sim.families import items_of, open_symbols
 
@@ -248,7 +249,7 @@ class Recorder:
 
     def _sample(self) -> None:
         peer = self._peer
-        if peer.finality is None:
+        if peer.finality is None or any(lacks_history(peer.running, k) for k in self._history.keys):
             return
         orders = [*peer.orders(), *peer.orders(closed=True)]
         if any(peer.replica.market(symbol).has_pending_seal for symbol in self._markets):

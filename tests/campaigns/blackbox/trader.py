@@ -18,6 +18,7 @@ from campaigns.blackbox.own_writes import (
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
+from gossipbook.peer.inspection import held_orders
 from gossipbook.sim.families import REFERENCES, drawn_slots, has_families, items_of
 
 NOT_PLACED = (*gb.RETRYABLE_ERRORS, gb.UsageError, gb.ClientIdTooOld, gb.IdentityForked)
@@ -138,7 +139,7 @@ class Trader:
             await self._submit(self._new_intent(order, has_id=False))
 
     async def _amend(self) -> None:
-        if orders := self._peer.orders():
+        if orders := held_orders(self._peer):
             target = random.choice(orders).order_id
             market = self._peer.genesis.market(target.market)
             command = random.choice(
@@ -168,7 +169,7 @@ class Trader:
         families for another reference.
         """
         peer = self._peer
-        open_ids = {order.order_id for order in peer.orders() if order.final}
+        open_ids = {order.order_id for order in held_orders(peer) if order.final}
         for intent in self._intents_with_id():
             results = [attempt.result for attempt in intent.attempts if attempt.result]
             if results and results[0].order.order_id in open_ids and peer.can_submit:

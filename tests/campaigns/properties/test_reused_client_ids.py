@@ -16,6 +16,7 @@ from support.geneses import with_witness_terms
 from support.repetition import repeated
 
 import gossipbook as gb
+from gossipbook.peer.inspection import held_orders
 from gossipbook.randomness import SeededRandom
 from gossipbook.sim import Cluster
 
@@ -64,7 +65,7 @@ class Scenario:
         self.calls.append(Call(client_id, commands, self.cluster.submit(BOT, commands, client_id)))
 
     def amend(self) -> None:
-        if self.bot.orders():
+        if held_orders(self.bot):
             self.cluster.submit(BOT, self.draw_amendment())
 
     def trade(self) -> None:
@@ -106,7 +107,7 @@ class Scenario:
         self.restart("lost")
 
     def draw_command(self) -> gb.Command:
-        if self.bot.orders() and self.random.below(4) == 0:
+        if held_orders(self.bot) and self.random.below(4) == 0:
             return self.draw_amendment()
         return self.draw_order()
 
@@ -129,7 +130,7 @@ class Scenario:
 
     def draw_amendment(self) -> gb.Command:
         random = self.random
-        order_id = random.choice(self.bot.orders()).order_id
+        order_id = random.choice(held_orders(self.bot)).order_id
         return random.choice(
             (
                 gb.CancelOrder(order_id),

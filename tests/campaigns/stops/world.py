@@ -17,6 +17,7 @@ import gossipbook as gb
 from gossipbook import key_usage
 from gossipbook.peer.final import watermark
 from gossipbook.peer.folder import joining
+from gossipbook.peer.inspection import key_position
 from gossipbook.testing.determinism import run_deterministically
 
 TEA = gb.Market("TEA")
@@ -89,7 +90,8 @@ class World:
     def bought(self, *, final):
         if not self.bob.is_running:
             return 0
-        return self.bob.process.peer.position("TEA", final=final).bought
+        peer = self.bob.process.peer
+        return key_position(peer, "TEA", peer.peer_id, final=final).bought
 
     @property
     def has_witnesses(self):
