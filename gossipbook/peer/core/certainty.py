@@ -34,14 +34,19 @@ def lacks_history(running: GossipProtocol, author: PeerId | None = None) -> bool
     if running.freshness.has_been_current:
         # A peer that starts alone and knows of nobody to ask counts as current at once.
         is_unasked = bool(findings.start.alone) and findings.signs_at_once and not running.links
-        if not (is_unasked and findings.has_lost_history):
-            return False
-        return replica.entry_count == replica.key_logs.entry_count(own_id)
+        return is_unasked and findings.has_lost_history and _has_only_own_entries(running)
     if findings.has_lost_history or (findings.is_store_lost and not findings.may_be_intact):
         return True
+    if findings.store is not StoreState.NEW:
+        return False
     may_be_successor = not replica.genesis.is_member(own_id)
-    may_have_traded = may_be_successor or findings.start.key_use is KeyUse.UNKNOWN
-    return findings.store is StoreState.NEW and (may_have_traded or author not in (None, own_id))
+    if may_be_successor or findings.start.key_use is KeyUse.UNKNOWN:
+        return True
+    return author not in (None, own_id) and _has_only_own_entries(running)
+
+
+def _has_only_own_entries(running: GossipProtocol) -> bool:
+    return running.replica.entry_count == running.replica.key_logs.entry_count(running.own_id)
 
 
 def require_history(running: GossipProtocol, subject: str, author: PeerId | None = None) -> None:

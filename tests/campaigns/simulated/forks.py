@@ -13,7 +13,6 @@ from oracles.judge import judge, watch
 from support.store_copies import start_from
 
 import gossipbook as gb
-from gossipbook.peer.inspection import held_orders
 from gossipbook.replica.stored import StoredState
 from gossipbook.sim.simulated_peer import SimulatedPeer
 
@@ -99,8 +98,8 @@ class ForkScenario(FaultScenario):
         side = random.choice(["buy", "sell"])
         price, quantity = random.between(98, 102), random.between(1, 9)
         command: gb.Command = gb.LimitOrder(MARKET, side, price=price, quantity=quantity)
-        if held_orders(peer) and random.below(4) == 0:
-            target = random.choice(held_orders(peer)).order_id
+        if peer.orders() and random.below(4) == 0:
+            target = random.choice(peer.orders()).order_id
             command = random.choice([gb.CancelOrder(target), gb.ReplaceOrder(target, price=price)])
         if peer is not self.bob:
             self.cluster.submit_nowait(peer.index, command)

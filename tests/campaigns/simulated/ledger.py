@@ -28,7 +28,6 @@ from support.levels import approving_at_level_0
 
 import gossipbook as gb
 from gossipbook.genesis import time_at
-from gossipbook.peer.inspection import held_orders
 from gossipbook.sim.adversaries import (
     Adversary,
     Equivocator,
@@ -188,7 +187,7 @@ class LedgerScenario(ChangingScenario):
         price = random.between(99, 101) + random.below(2) * market.tick_size
         quantity = random.between(1, 5) + random.below(2) * market.lot_size
         side, roll = random.choice(["buy", "sell"]), random.below(100)
-        if roll < 16 and not peer.corrupted and (resting := held_orders(peer, market.symbol)):
+        if roll < 16 and not peer.corrupted and (resting := peer.orders(market.symbol)):
             order_id = random.choice(resting).order_id
             changes = {"price": price}, {"quantity": quantity}, {"reduce_by": quantity}
             if roll < 7:
