@@ -97,8 +97,8 @@ class Club:
         self.network = gb.MemoryNetwork(link=gb.Link(0.02))
         self._key_of = key_of
 
-    def open(self, name, *, library=gb):
-        options = {"store": f"{name}.db", "transport": self.network.transport(name)}
+    def open(self, name, *, library=gb, **options):
+        options |= {"store": f"{name}.db", "transport": self.network.transport(name)}
         options["bootstrap"] = ["ann"] if name == "bob" else []
         key = self._key_of("bob.key") if name == "bob" else "ann.key"
         return library.open_peer(self.genesis, key, **options)
@@ -208,6 +208,52 @@ async def test_no_more_is_not_said_in_a_partition(read):
             pytest.fail(f"the read has ended at {await read(bob)}")
         club.network.heal()
         assert await read(bob) == 6
+
+
+@virtual_time
+@pytest.mark.parametrize("read", [read_feed, read_ledger])
+async def test_two_guests_do_not_confirm_each_others_end(read):
+    network, keys = gb.MemoryNetwork(), [gb.Keypair.generate() for _ in range(3)]
+    ids = [key.peer_id for key in keys]
+    genesis = gb.Genesis("club", [gb.Market("TEA")], ids, witnesses=ids[:1])
+    async with gb.open_peers(genesis, 3, keypairs=keys, network=network) as (ann, bob, cat):
+        await bob.place(gb.LimitOrder("TEA", "buy", price=5, quantity=6))
+        await trio.sleep(10)
+        network.partition([bob, cat])
+        await ann.place(gb.LimitOrder("TEA", "sell", price=5, quantity=6))
+        await trio.sleep(60)
+        with trio.move_on_after(60):
+            pytest.fail(f"the read has ended at {await read(bob)}")
+        assert bob.peers() == [cat.peer_id]
+        network.heal()
+        assert await read(bob) == 6
+
+
+@virtual_time
+@pytest.mark.parametrize("witnesses", [True, False])
+async def test_copied_key_that_starts_alone_reads_its_store(witnesses):
+    club = Club(witnesses=witnesses)
+    Path("ann.key.networks").unlink()
+    async with club.open("ann", alone=True) as ann:
+        await ann.submit(gb.LimitOrder("TEA", "buy", price=1, quantity=1))
+        assert len(ann.orders()) == 1
+    async with club.open("ann") as ann:
+        assert len(ann.orders()) == 1
+
+
+@virtual_time
+async def test_lost_store_without_an_address_awaits_a_link():
+    genesis, network = gb.Genesis("open", [gb.Market("TEA")]), gb.MemoryNetwork()
+
+    def open_ann():
+        key = gb.Keypair.load_or_create("ann.key")
+        return gb.open_peer(genesis, key, transport=network.transport("ann"))
+
+    async with open_ann() as ann:
+        assert ann.orders() == []
+    async with open_ann() as ann:
+        with pytest.raises(gb.PositionUnknown, match="has had another store"):
+            ann.position("TEA")
 
 
 @virtual_time

@@ -6,10 +6,10 @@ two answers would look complete, and be wrong::
     the answer                              is given once
     a member's orders, fills or funds,      other peers have filled the store (``require_history``)
     from a lost store
-    "there are no more final trades"        the peer has the latest seal (``knows_end`` in
-                                            ``peer/final/conditions.py``)
+    "there are no more final trades"        the peer has the latest seal (``Billing.knows_end``)
 
-A read that cannot wait raises PositionUnknown, and one that can waits.
+A read that cannot wait raises PositionUnknown, and one that can waits. Both rules trust the linked
+peers. And a key without a usage record that knows of no peer is taken for a new one.
 """
 
 from gossipbook.errors import PositionUnknown
@@ -30,19 +30,22 @@ HAS_NOT_ASKED = (
 
 def lacks_history(running: GossipProtocol, author: PeerId | None = None) -> bool:
     """Return whether the store may lack all that a member, by default this peer's, has done."""
-    findings, replica, own_id = running.findings, running.replica, running.own_id
+    findings, start = running.findings, running.findings.start
+    has_had_another = findings.has_lost_history and start.key_use is KeyUse.USED
+    is_unfilled = has_had_another and _has_only_own_entries(running)
     if running.freshness.has_been_current:
-        # A peer that starts alone and knows of nobody to ask counts as current at once.
-        is_unasked = bool(findings.start.alone) and findings.signs_at_once and not running.links
-        return is_unasked and findings.has_lost_history and _has_only_own_entries(running)
+        # A peer that knows of nobody to ask counts as current at once.
+        return is_unfilled and findings.signs_at_once and start.has_transport and not running.links
+    if findings.store is StoreState.INTACT:
+        return is_unfilled
     if findings.has_lost_history or (findings.is_store_lost and not findings.may_be_intact):
         return True
     if findings.store is not StoreState.NEW:
         return False
-    may_be_successor = not replica.genesis.is_member(own_id)
-    if may_be_successor or findings.start.key_use is KeyUse.UNKNOWN:
+    may_be_successor = not running.replica.genesis.is_member(running.own_id)
+    if may_be_successor or start.key_use is KeyUse.UNKNOWN:
         return True
-    return author not in (None, own_id) and _has_only_own_entries(running)
+    return author not in (None, running.own_id) and _has_only_own_entries(running)
 
 
 def _has_only_own_entries(running: GossipProtocol) -> bool:

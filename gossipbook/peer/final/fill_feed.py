@@ -20,7 +20,7 @@ from gossipbook.ledger.feed import FeedReading, FillPage
 from gossipbook.ledger.feed_cursor import FeedCursor
 from gossipbook.peer.core.view import PeerView
 from gossipbook.peer.driver import Driver
-from gossipbook.peer.final import conditions
+from gossipbook.peer.final.billing import Billing
 from gossipbook.peer.final.conditions import final_replica, finality_of
 from gossipbook.peer.final.ledger_io import LedgerIo
 from gossipbook.peer.waiting import Cause, Change
@@ -30,7 +30,8 @@ from gossipbook.util.plain import plain
 class FillFeed:
     """The feed of one running peer. Its callers keep the cursors, so it has no state."""
 
-    def __init__(self, peer: PeerView, driver: Driver, ledger: LedgerIo) -> None:
+    def __init__(self, peer: PeerView, driver: Driver, ledger: LedgerIo, billing: Billing) -> None:
+        self._billing = billing
         self._peer = peer
         self._driver = driver
         self._ledger = ledger
@@ -48,7 +49,7 @@ class FillFeed:
 
         def knows_end() -> bool:
             symbols = (market.symbol for market in self._replica.genesis.markets)
-            return conditions.knows_end(self._driver, symbols, as_of_us)
+            return self._billing.knows_end(symbols, as_of_us)
 
         await self._driver.waits.until(lambda: self._can_judge(cursor), on=Change.FINALITY)
         if not cursor.is_for(self._own_keys):

@@ -118,7 +118,7 @@ def is_up_to_date(peer: Peer) -> bool:
 
 def knows_end(peer: Peer, symbol: str) -> bool:
     """Return whether ``ledger`` would return an empty page without a wait."""
-    return conditions.knows_end(peer._driver, [symbol], peer._driver.begin_call())
+    return peer._final("ledger").billing.knows_end([symbol], peer._driver.begin_call())
 
 
 def lacks_quorum(peer: PeerView) -> bool:

@@ -133,7 +133,7 @@ async def test_trades_command_shows_a_trade_that_listings_have_pruned() -> None:
 async def test_ledger_of_a_0_3_store_says_where_the_older_trades_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossipbook.peer.final.conditions.knows_end", lambda *_: True)
+    monkeypatch.setattr("gossipbook.peer.final.billing.Billing.knows_end", lambda *_: True)
     async with load_store(HERE / "0339918" / "archive.db.gz", tmp_path).opening() as peer:
         ledger = await Session(peer).answer("ledger")
     assert "before the network's activation" in ledger.lines[0].text
