@@ -3,6 +3,7 @@
 That order would trade as if nothing had happened to it. These are the signs:
 
 - A row without an action, and so a new order, repeats an order's id.
+- A row without an id repeats a reference.
 - A cancel or an amendment finds no order, although the file seems to have it.
 - An amendment changes more than price and quantity, or may write 0 for an unchanged quantity.
 - A status that the replay skips or overrules seems to change an order.
@@ -15,10 +16,9 @@ from itertools import product
 
 from gossipbook.cli.replay.table_columns import Table
 from gossipbook.cli.replay.table_numbers import Numbers
-from gossipbook.cli.replay.table_rows import Column, Request, Row
+from gossipbook.cli.replay.table_rows import Column, Request, Row, is_blank
 from gossipbook.cli.replay.table_words import (
     is_absent,
-    is_blank,
     is_outcome,
     is_rejection,
     status_action,
@@ -37,6 +37,20 @@ def refuse_hidden_changes(table: Table, requests: Sequence[Request], numbers: Nu
             _refuse_changed_statuses(table, requests, numbers)
         else:
             _refuse_overruled_status(table, requests, status)
+
+
+def refuse_repeated_references(table: Table) -> None:
+    """Raise UsageError if a reference may be all that joins the rows of an order."""
+    for column in table.columns["reference"]:
+        first_rows: dict[str, Row] = {}
+        for row in table.rows:
+            first = first_rows.setdefault(column.text(row), row)
+            if first != row and not is_absent(column.text(row)) and not table.text("id", row):
+                raise column.error(
+                    row,
+                    f"repeats line {first.line}, and may be the id of its order. If it is, pass "
+                    f"{column.declaration('id')}, and otherwise {column.option}",
+                )
 
 
 def _refuse_repeated_ids(requests: Sequence[Request], ids: Column) -> None:
@@ -101,18 +115,23 @@ def _refuse_changed_statuses(table: Table, requests: Sequence[Request], numbers:
 
 def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
     """Refuse a cancel or an amendment that finds no order, if it may mean one of the file."""
+    keys = table.columns["id"] + table.columns["reference"]
     orders: dict[tuple[Column, str, str], Row] = {}
-    for (row, symbol, _, action, *_), ids in product(requests, table.columns["id"]):
+    for (row, symbol, _, action, *_), ids in product(requests, keys):
         if action == "new" and not is_blank(text := ids.text(row)):
             orders[ids, symbol, text] = orders[ids, "", text] = row  # no symbol may mean any
+    own_ids = table.columns["id"][:1]
+    pairs = [*zip(keys, keys, strict=True), *product(table.columns["reference"], own_ids)]
     for row, symbol, order_id, action, *_ in requests:
         if action != "unplaced":
             continue
-        for ids in table.columns["id"]:
-            if order := orders.get((ids, symbol, ids.text(row))):
+        for ids, target in pairs:
+            if order := orders.get((target, symbol, ids.text(row))):
                 problem = f"finds no order to change, although line {order.line} places one"
                 remedy = "put the oldest row first, or remove this one"
-                if ids != table.columns["id"][0]:
+                if ids != target:
+                    remedy = f"write the order's id in column {target}, or pass {ids.option}"
+                elif ids not in own_ids:
                     remedy = f"to find orders by this column, pass {ids.declaration('id')}"
                 raise ids.error(row, f"{problem}; {remedy}")
         if not order_id and table.status is None:  # with a status, the row is the whole order
@@ -124,13 +143,15 @@ def _refuse_lost_changes(table: Table, requests: Sequence[Request]) -> None:
 
 def _refuse_overruled_status(table: Table, requests: Sequence[Request], column: Column) -> None:
     """Refuse a change that is reported only by a status beside the action or the first status."""
-    cancelled = {(symbol, order) for _, symbol, order, action, *_ in requests if action == "cancel"}
+    done = {(request.symbol, request.id, request.action) for request in requests}
     for request in requests:
         text = column.text(request.row)
         change = status_action(text)
         if request.is_replayed:
-            stays = request.may_rest and (request.symbol, request.id) not in cancelled
-            is_lost = is_rejection(text) or (change == "cancel" and stays)
+            order = request.symbol, request.id
+            is_missing = done.isdisjoint([(*order, "cancel"), (*order, change)])
+            is_change = change in ("amend", "cancel") and request.may_rest
+            is_lost = is_rejection(text) or (is_change and is_missing)
         else:
             is_skipped = table.status is not None and request.action == "fill"
             is_lost = is_skipped and change in ("amend", "cancel")

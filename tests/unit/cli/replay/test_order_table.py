@@ -159,7 +159,16 @@ def test_order_type_and_time_in_force_are_combined(
         ("comment", "do not cancel", "call at 10:30"),
         ("note", "cancelled", "IOC"),
         ("ref", "x17", "x5"),
-        ("Reference No", "4711", "4711"),
+        ("Reference No", "4711", "4712"),
+        ("ref", "-", "-"),
+        ("Fee [USD]", "0.25", "0.10"),
+        ("fee_rate", "0.25", "0.25"),
+        ("Maker Fee", "0.25", "0.10"),
+        ("trading_fee", "0.25", "0.10"),
+        ("FEESPAID", "0.25", "0.10"),
+        ("external_ref", "x17", "x5"),
+        ("Your Reference", "x17", "x5"),
+        ("internal_note", "call", "call"),
         ("delivery", "", ""),
         ("symbol", "", ""),
     ],
@@ -205,6 +214,9 @@ def test_unknown_word_in_a_known_column_is_refused(
         ("execType", "0 4", "3: column 'execType': 'cancelled' ends an order"),
         ("id", "a a", "3: column 'id': 'a' repeats"),
         ("id,OrderHash", "1,a 2,a", "3: column 'OrderHash': 'a' repeats"),
+        ("id,action,status", "a,new,Replaced", "2: column 'status': 'Replaced' contradicts"),
+        ("id,ref,action", "1,,new 2,1,cancel", "3: column 'ref': '1' finds no order to change"),
+        ("id,ref", "1,a ,a", "3: column 'ref': 'a' repeats line 2"),
         ("id,action,status", "a,new,Expired", "2: column 'status': 'Expired' contradicts"),
         ("id,action,status", "a,new,new a,cancel,CancelRejected", "3: column 'status': 'CancelR"),
         ("id,op,status", "a,OP_NEW,new a,OP_UPDATE,canceled", "3: column 'status': 'canceled' co"),
@@ -256,6 +268,8 @@ def test_cancel_in_another_symbol_is_only_skipped(replay: Replay) -> None:
         ("id,type", "a,iceberg b,limit", "2: a stop, iceberg or auction order", "b"),
         ("id,type,tif", "a,limit,opg b,,", "2: a stop, iceberg or auction order", "b"),
         ("id,status", "a,new b,cancelled", "3: column 'status': 'cancelled' ends an order", "a"),
+        ("id,status", "a,new b,replaced", "3: column 'status': 'replaced' changes an order", "a"),
+        ("status", "new amended", "3: column 'status': 'amended' changes an order", "line 2"),
         ("id,status", "a,expired b,new", "2: column 'status': 'expired' ends an order", "b"),
         ("id,status", "a,new a,filled", "3: column 'status': 'filled' reports a trade", "a"),
         ("id,action", "a,A a,E", "3: column 'action': 'E' reports a trade", "a"),
@@ -290,6 +304,8 @@ def test_option_ignores_whatever_a_column_says(replay: Replay, cell: str) -> Non
     [
         ("id,action,reason", "a,new,mine a,cancel,cancelled", 0),
         ("id,action,status", "a,new,cancelled a,cancel,cancelled", 0),
+        ("id,action,status", "a,new,replaced a,amend,replaced", 1),
+        ("id,ref", "a,batch b,batch", 2),
         ("id,action", "a,new a,OrderCancelReplace", 1),
         ("id,ordStatus,execType", "a,0,0 a,6,6 a,4,4", 0),
         ("action,tif,status", "new,ioc,expired", 0),
@@ -319,10 +335,37 @@ def test_cancel_in_an_event_log_removes_its_order(replay: Replay, heads: str, ro
     assert outcome.stderr.count("prices in units") == 1
 
 
-def test_cancel_that_finds_its_order_only_by_a_further_id_is_refused(replay: Replay) -> None:
-    table = bids("id,OrderHash,action", "1,a,new 2,b,new 3,a,cancel")
-    assert advised_options(replay(table)) == ["--column", "OrderHash=id"]
-    assert replay(table, "--column", "OrderHash=id").rows("bids") == ["b 10 1"]
+@pytest.mark.parametrize("head", ["OrderHash", "ref"])
+def test_cancel_that_finds_its_order_only_by_a_further_id_is_refused(
+    replay: Replay, head: str
+) -> None:
+    table = bids(f"id,{head},action", "1,a,new 2,b,new 3,a,cancel")
+    assert advised_options(replay(table)) == ["--column", f"{head}=id"]
+    assert replay(table, "--column", f"{head}=id").rows("bids") == ["b 10 1"]
+
+
+@pytest.mark.parametrize("head", ["reference", "ref", "client_ref"])
+@pytest.mark.parametrize(
+    ("rows", "trades"),
+    [
+        ("a,new,sell,40 b,new,buy,45 a,filled,sell,40 b,filled,buy,45", ["b a 40 5"]),
+        ("a,new,sell,40 a,replaced,sell,50 b,new,buy,45", []),
+        ("a,new,sell,40 a,cancelled,sell,40 b,new,buy,45", []),
+    ],
+)
+def test_repeated_reference_is_offered_as_the_missing_id(
+    replay: Replay, head: str, rows: str, trades: list[str]
+) -> None:
+    table = f"{head},status,side,price,qty\n" + "".join(f"{row},5\n" for row in rows.split())
+    refusal = replay(table)
+    assert refusal.status == 2 and f"pass --column {head}=id, and otherwise" in refusal.stderr
+    assert replay(table, "--column", f"{head}=id").rows("trades") == trades
+
+
+def test_reference_that_several_orders_share_can_be_ignored(replay: Replay) -> None:
+    table = bids("ref", "batch batch")
+    assert "and otherwise --ignore ref" in replay(table).stderr
+    assert len(replay(table, "--ignore", "ref").rows("bids")) == 2
 
 
 def test_invalid_amendment_in_an_event_log_is_refused(replay: Replay) -> None:
@@ -631,7 +674,7 @@ def changes(rows: str) -> str:
 
 
 def test_status_of_a_traded_order_is_named_in_its_first_row(replay: Replay) -> None:
-    rows = "a,buy,7,1,new\nb,buy,7,1,filled\nc,buy,7,1,active\nd,buy,7,1,replaced"
+    rows = "a,buy,7,1,new\nb,buy,7,1,filled\nc,buy,7,1,active\nd,buy,7,1,partial"
     assert ignored_cells(replay("id,side,price,qty,status\n" + rows)) == ["3, 5 status"]
 
 
@@ -750,13 +793,12 @@ def test_expiry_of_a_filled_or_cancelled_order_needs_no_option(replay: Replay) -
 # ---------------------------------------------------------------- unknown and declared columns
 
 
-def advised_command(outcome: Outcome) -> list[str]:
-    """Return the options of the one command line in a refusal."""
+def advised_commands(outcome: Outcome) -> list[list[str]]:
+    """Return the options of a refusal's commands, which declare and ignore the unknown columns."""
     assert (outcome.status, outcome.reports) == (2, [])
-    (line,) = [line for line in outcome.stderr.splitlines() if line.startswith("    gossipbook")]
-    words = shlex.split(line)
-    assert words[:3] == ["gossipbook", "replay", "t.csv"]
-    return words[3:]
+    return [
+        shlex.split(line) for line in re.findall("    gossipbook replay t.csv (.*)", outcome.stderr)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -771,6 +813,16 @@ def advised_command(outcome: Outcome) -> list[str]:
         ("start_time", "10:15", "10:30"),
         ("night", "2027-03-01", "2027-03-02"),
         ("hour", "14", "19"),
+        ("created_at,time", "2026-03-02 09:00,14:00", "2026-03-02 09:01,19:00"),
+        ("timestamp,time", "2026-03-02 09:00,14:00", "2026-03-02 09:01,19:00"),
+        ("date,time", "2026-03-02 09:00,14:00", "2026-03-02 09:01,19:00"),
+        ("timestamp,date", "2026-03-02 09:00,2026-03-03", "2026-03-02 09:01,2026-03-04"),
+        ("timestamp,date", "1772443800,2026-03-03", "1772443801,2026-03-04"),
+        ("created_at,day", "2026-03-02 09:00,2026-04-03", "2026-03-02 09:01,2026-04-04"),
+        ("item_ref", "a", "b"),
+        ("Product Reference", "a", "b"),
+        ("reference_asset", "a", "b"),
+        ("coffee", "a", "b"),
         ("product,area", "H14,DE-LU", "H14,FR"),
         ("market,item", "Harbour,sword", "Harbour,shield"),
         ("market,outcome", "btc-up-or-down,Up", "btc-up-or-down,Down"),
@@ -785,7 +837,8 @@ def test_two_goods_are_refused_until_the_advised_command_gives_each_a_book(
     replay: Replay, heads: str, first: str, second: str
 ) -> None:
     table = f"side,price,qty,{heads}\nsell,40,5,{first}\nbuy,85,5,{second}"
-    outcome = replay(table, *advised_command(replay(table)))
+    declaring, _ = advised_commands(replay(table))
+    outcome = replay(table, *declaring)
     assert (len(outcome.reports), outcome.rows("trades")) == (2, [])
 
 
@@ -798,6 +851,8 @@ def test_two_goods_are_refused_until_the_advised_command_gives_each_a_book(
         ("Bemerkung", "eilig -"),
         ("", "0 1 2"),
         ("time,timestamp", "9:30,9:30:02 9:30,9:30:01"),
+        ("created_at,updated_at", "9:30,9:35 9:31,9:32"),
+        ("time,updated_at", "9:30,9:35 9:31,9:32"),
         ("amount", "10 10"),
         ("price", "10 10"),
         ("id,action,origClOrdID", "a,new, b,new,a"),
@@ -808,9 +863,19 @@ def test_unknown_column_is_refused_whatever_its_cells(
 ) -> None:
     refusal = replay(bids(heads, rows))
     assert refusal.status == 2 and "t.csv:1: unknown columns could change" in refusal.stderr
-    assert len(replay(bids(heads, rows), *advised_options(refusal)).rows("bids")) == len(
-        rows.split()
-    )
+    _, ignoring = advised_commands(refusal)
+    assert len(replay(bids(heads, rows), *ignoring).rows("bids")) == len(rows.split())
+
+
+def test_declared_symbols_that_leave_every_order_alone_are_reported(replay: Replay) -> None:
+    warning = "t.csv: the declared symbols leave every order alone in its book"
+    table = "seq,side,price,qty\n1,sell,40,5\n2,buy,45,5"
+    declaring, ignoring = advised_commands(replay(table))
+    assert warning in replay(table, *declaring).stderr
+    assert replay(table, *ignoring).rows("trades") == ["line 3 line 2 40 5"]
+    for rows in ("axe", "axe bow axe"):
+        assert warning not in replay(bids("item", rows), "--column=item=symbol").stderr
+    assert warning not in replay(bids("symbol", "axe bow")).stderr
 
 
 def test_one_refusal_lists_all_unknown_columns_and_repeats_the_given_options(
@@ -822,15 +887,8 @@ def test_one_refusal_lists_all_unknown_columns_and_repeats_the_given_options(
     listed = "\"ann's code\" with '7' in line 2, 'a=b' with 'x' in line 2, 9 (unnamed) with 'yes'"
     assert listed in refusal.stderr and "a comma in a number such as 1,000" in refusal.stderr
     declared = ["--column", "ann's code=symbol", "--column", "a=b=symbol", "--column", "9=symbol"]
-    assert advised_command(refusal) == given + declared
-    assert advised_options(refusal) == [
-        "--ignore",
-        "ann's code",
-        "--ignore",
-        "a=b",
-        "--ignore",
-        "9",
-    ]
+    ignored = ["--ignore", "ann's code", "--ignore", "a=b", "--ignore", "9"]
+    assert advised_commands(refusal) == [given + declared, given + ignored]
     assert replay(table, *given, *declared).reports[0]["table"]["symbol"] == "7 / x / yes"
 
 
@@ -859,6 +917,27 @@ def test_table_with_only_declared_heads_is_replayed(replay: Replay) -> None:
     assert outcome.rows("trades") == ["c a 10.5 1"]
 
 
+@pytest.mark.parametrize("title", ["", "Aufträge\n"])
+def test_price_and_quantity_can_be_declared_by_number(replay: Replay, title: str) -> None:
+    table = f"{title}Seite;Preis;Menge\nsell;40;5\nbuy;45;5"
+    outcome = replay(table, "--column=1=side", "--column=2=price", "--column=3=quantity")
+    assert outcome.reports[0]["trades"] == [[1, 0, 40, 5]]
+
+
+def test_declared_time_displaces_every_other(replay: Replay) -> None:
+    table = bids("time,created_at,x", "9:30,9:30,9:30")
+    refusal = replay(table, "--column=x=updated").stderr
+    for head in ("time", "created_at"):
+        assert f"'{head}' with '9:30' in line 2 (another column gives its field)" in refusal
+
+
+def test_date_beside_a_numeric_time_is_read_once_declared(replay: Replay) -> None:
+    head, *rows = timed("day;time", "1;500", "2;100", "2;200")
+    table = "\n".join([head, *rows[::-1]])
+    assert "'day' with '2'" in replay(table).stderr
+    assert replay(table, "--column=day=date").rows("trades") == ["C A 10 5"]
+
+
 def test_declaration_overrules_a_known_or_harmless_head(replay: Replay) -> None:
     table = "side,price,qty,date,note\nsell,10,1,2027-03-01,gtc\nbuy,10,1,2027-03-02,ioc"
     outcome = replay(table, "--column", "date=symbol", "--column", "note=tif")
@@ -878,6 +957,7 @@ def test_head_that_a_declaration_displaces_is_unknown(replay: Replay) -> None:
         (bids("x,y", "1,2"), "x=colour", "then = and one of symbol, side"),
         (bids("x,y", "1,2"), "z=symbol", "there is no column 'z'"),
         (bids("x,y", "1,2"), "x=time y=time", "gives 'x' and 'y' the field time"),
+        (bids("x,y", "1,2"), "x=time y=created", "the field time; declare one of them"),
         (bids("x,y", "1,2"), "x=symbol x=time", "gives 'x' two fields"),
         ("buy,10,1\nsell,10,1", "1=side 2=price 3=quantity", "begin the table with a header"),
         (MESSAGES, "1=time", "--column is for tables of orders"),
@@ -962,7 +1042,7 @@ RELATIVE_TIMES = [
     "Time|11:59 AM|12:01 PM|1:00 PM",
     "time|09:30:00.000000001|09:30:00.000000002|09:30:00.00000001",
     "timestamp|999|1000|1000,5",
-    "expire_time;updated_at;created_at|16:00;9:30;9:30|16:00;9:31;9:31|16:00;9:32;9:32",
+    "expire_time;created_at|16:00;9:30|16:00;9:31|16:00;9:32",
 ]
 """Without a date, times that rise and fall may have begun anew."""
 
@@ -978,6 +1058,7 @@ RELATIVE_TIMES = [
         "TransactTime|20260302-23:59:59.9|20260303-00:00:00|20260303-00:00:01",
         "Date(UTC)|12/31/2025 9:00 PM|1/2/2026 9:00 AM|1/13/2026 8:00 AM",
         "placed|02.03.2026 09:30|01.04.2026 09:30|01.04.2026 09:31",
+        "date;time|2026-03-02 00:00:00;16:00|2026-03-03 00:00:00;09:00|2026-03-03 00:00:00;09:01",
         "date;time|31/01/26;16:00|01/02/26;09:00|01/02/26;09:01",
         "time|Mar 2, 2026 09:30 EST|1-Apr-2026 09:30 EST|1 April 2026 09:31 EST",
     ],
@@ -1022,7 +1103,9 @@ def test_cancel_is_not_moved_to_the_creation_of_its_order(replay: Replay) -> Non
     outcome = replay("\n".join([head, *rows]), "--ignore", "created_at")
     assert outcome.rows("trades") == ["b a 10 2"]
     updated = [f"{row},9:0{time}" for time, row in enumerate(rows, 1)]
-    assert replay("\n".join([f"{head},updated_at", *updated[::-1]])).rows("trades") == ["b a 10 2"]
+    table = "\n".join([f"{head},updated_at", *updated[::-1]])
+    _, ignoring = advised_commands(replay(table))
+    assert replay(table, *ignoring).rows("trades") == ["b a 10 2"]
 
 
 @pytest.mark.parametrize(
