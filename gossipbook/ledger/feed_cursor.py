@@ -91,8 +91,8 @@ class FeedCursor:
         markets = tuple(map(str.encode, self.numbers)), tuple(self.numbers.values())
         hashes = tuple(self.hashes[symbol] for symbol in self.numbers)
         seal = self.seal_number, self.seal_prefix
-        item = [1, *names, *seal, self.after_ms, *markets, hashes, self.read_prefixes]
-        return _text_of(encode(item))
+        keys = self.read_prefixes
+        return _text_of(encode([1, *names, *seal, self.after_ms, *markets, hashes, keys]))
 
     def is_for(self, keys: Iterable[PeerId]) -> bool:
         """Return whether no other key than these has read up to here."""
@@ -210,5 +210,5 @@ def _prefixes_in(rest: Sequence[object]) -> tuple[bytes, ...] | None:
         case []:
             return ()
         case [[*keys]] if all(type(key) is bytes and len(key) == _PREFIX_BYTES for key in keys):
-            return tuple(keys)
+            return tuple(cast(list[bytes], keys))
     return None

@@ -34,7 +34,13 @@ def test_cursor_has_the_form_that_programs_have_stored():
         hashes={"TEA": 77, "ITEM/*": 0},
     )
     assert FeedCursor.parse(written(FIELDS), GENESIS) == cursor
-    assert cursor.text(GENESIS, KEY) == written(FIELDS)
+    heir, predecessor = gb.PeerId(b"h" * 32), gb.PeerId(b"p" * 32)
+    assert cursor.unread_keys([heir, KEY, predecessor]) == [heir]  # it has no list of keys
+
+    cursor.read_for([KEY])
+    with_keys = written([*FIELDS, [KEY[:8]]])
+    assert cursor.text(GENESIS, KEY) == with_keys and FeedCursor.parse(with_keys, GENESIS) == cursor
+    assert cursor.unread_keys([heir, KEY, predecessor]) == [heir, predecessor]
 
 
 def test_trade_has_the_hash_that_programs_have_stored():
