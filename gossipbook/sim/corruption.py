@@ -71,26 +71,29 @@ def _format_key(key: Key) -> str:
     return f"{short(author)}/{seq}/{index}"
 
 
-def unrepaired(peers: Sequence[SimulatedPeer]) -> list[str]:
-    """Describe each corrupted market that still differs at a peer with the same entries.
+def unrepaired(peers: Sequence[SimulatedPeer], *, awaits_comparison: bool) -> list[str]:
+    """Describe each corrupted market that still differs at a peer with the same entries. With
+    ``awaits_comparison``, a market also counts while no other peer has those entries.
 
     Its cached root hides the corruption, until the peers compare their state of 2 s earlier.
     Byzantine peers count too: they have signed false data, but their memory is intact.
     """
-    running = [peer for peer in peers if peer.alive]
-    return [
-        f"peer {peer.index} has not repaired its corrupt memory in {market.symbol}"
-        for peer in running
-        if peer.corrupted
-        for market in peer.genesis.markets
-        if any(_differs(peer, other, market.symbol) for other in running if other is not peer)
-    ]
+    lines = []
+    for peer in (peer for peer in peers if peer.alive and peer.corrupted):
+        others = [other for other in peers if other.alive and other is not peer]
+        alike = [other for other in others if _version(other) == _version(peer)]
+        for symbol in (market.symbol for market in peer.genesis.markets):
+            is_unchecked = awaits_comparison and others and not alike
+            if is_unchecked or any(_differs(peer, other, symbol) for other in alike):
+                lines.append(f"peer {peer.index} has not repaired its corrupt memory in {symbol}")
+    return lines
+
+
+def _version(peer: SimulatedPeer) -> object:
+    return peer.frontier_root, peer.replica.sealed.id
 
 
 def _differs(peer: SimulatedPeer, other: SimulatedPeer, symbol: str) -> bool:
-    has_same_seal = peer.replica.sealed.id == other.replica.sealed.id
-    if not (has_same_seal and peer.frontier_root == other.frontier_root):
-        return False
     if peer._replicated_book(symbol).orders != other._replicated_book(symbol).orders:
         return True
     newest_first = reversed(peer.trades(symbol)), reversed(other.trades(symbol))

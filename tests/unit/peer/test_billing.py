@@ -161,7 +161,7 @@ async def test_sole_witness_needs_no_link_unless_its_store_is_in_doubt():
 
 
 @pytest.mark.long
-async def test_absent_members_that_find_only_each_other_wait_for_a_seal(caplog):
+async def test_absent_members_that_find_only_each_other_wait_for_a_seal():
     async with classroom("ann", "bob", "cat") as (room, ann, bob, _):
         await bob.place(limit("buy", 20, 5))
         assert await bob.bill("ONE") == NOTHING and bob.entry_count == 1, "it signs nothing"
@@ -174,7 +174,7 @@ async def test_absent_members_that_find_only_each_other_wait_for_a_seal(caplog):
         await bob.wait_until_caught_up()
         assert await waits(bob.bill("ONE")) and await waits(bob.bill("ONE"))
         assert bob.entry_count == 2, "one entry serves both calls"
-        assert await bob.ledger("ONE") == [] and logged(caplog, "may lack the newest")
+        assert await waits(bob.ledger("ONE"))
         await room.start("ann")
         assert await bob.bill("ONE") == bought(5, 100)
 
@@ -388,9 +388,9 @@ async def test_ledger_warns_of_a_page_that_may_be_short(caplog):
             await bob.ledger("ONE", 0, before=bob.now())
             assert len(logged(caplog, "ledger of ONE may lack the newest final trades")) == count
             await trio.sleep(pause_s)
-        await bob.ledger("ONE", before=trade.time)
-        await bob.ledger("TWO")
-        assert len(logged(caplog, "may lack")) == 3
+        for symbol in "ONE", "TWO":  # an empty page would say that there is no more
+            assert await waits(bob.ledger(symbol, before=trade.time))
+        assert len(logged(caplog, "may lack")) == 2
 
 
 # ------------------------------------------------------------------ ranges, outages and halts

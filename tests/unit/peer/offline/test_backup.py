@@ -168,6 +168,7 @@ def test_restored_peer_signs_only_after_its_later_entries_have_returned():
 async def trade_in_next_network():
     genesis = gb.Genesis.load("next.network")
     async with gb.open_peer(genesis, WITNESS, store=STORE, alone=True) as alice:
+        await alice.last_client_id()  # which raises if the key cannot sign
         await trade(alice, 1)
         return await numbers(alice)
 

@@ -118,7 +118,7 @@ async def test_tentative_trade_is_in_neither_the_fills_nor_the_final_position() 
         assert (await api.ok("GET /api/position?market=TEA"))["bought"] == "4"
         final = await api.ok("GET /api/position?market=TEA&final=true")
         assert (final["bought"], final["next"]) == ("0", 0)
-        assert await api.ok(FILLS) == {"fills": [], "next": 0}
+        assert (await api.request(FILLS)).error == (503, "HistoryUnavailable")  # it has no link
 
 
 @pytest.mark.long
