@@ -60,6 +60,8 @@ async def test_tools_read_the_store_and_its_backup(tmp_path):
             assert len(trades) == 1 + 3 * VISITS
             assert shown_by(read_store(store)) == shown
         restored = await laptops.start("backup", "ann", key=tmp_path / "bob/key")
+        assert restored.root == shown[0]
+        await restored.wait_until_caught_up()  # a backup may lack orders of its key
         assert shown_by(restored) == shown
 
 
@@ -121,5 +123,6 @@ async def test_continued_archive_is_audited_and_repaired(tmp_path):
         bob = await laptops.start("bob", "ann", **options)
         assert bob.damage
         with trio.fail_after(60):
+            await bob.wait_until_caught_up()
             await gb.wait_until_equal([ann, bob])
         assert bob.position("TEA").quantity == 3 * VISITS + 11
