@@ -32,12 +32,12 @@ def lacks_history(running: GossipProtocol, author: PeerId | None = None) -> bool
     """Return whether the store may lack all that a member, by default this peer's, has done."""
     findings, start = running.findings, running.findings.start
     has_had_another = findings.has_lost_history and start.key_use is KeyUse.USED
-    is_unfilled = has_had_another and _has_only_own_entries(running)
     if running.freshness.has_been_current:
         # A peer that knows of nobody to ask counts as current at once.
-        return is_unfilled and findings.signs_at_once and start.has_transport and not running.links
+        may_be_unasked = has_had_another and findings.signs_at_once and start.has_transport
+        return may_be_unasked and not running.links and _has_only_own_entries(running)
     if findings.store is StoreState.INTACT:
-        return is_unfilled
+        return has_had_another and _has_only_own_entries(running)
     if findings.has_lost_history or (findings.is_store_lost and not findings.may_be_intact):
         return True
     if findings.store is not StoreState.NEW:
